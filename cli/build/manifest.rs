@@ -124,7 +124,7 @@ impl Workspace {
         let mut registry = BTreeSet::new();
         let mut folders = BTreeSet::new();
         for name in names {
-            match self.dependencies.get(name).and_then(|it| it.get("path")) {
+            match self.dependencies.get(name).and_then(|dependency| dependency.get("path")) {
                 Some(path) => folders.insert(path.as_str().expect("a path is text").to_owned()),
                 None => registry.insert(name.clone()),
             };

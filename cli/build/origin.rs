@@ -10,7 +10,7 @@ use std::process::Command;
 pub(crate) fn export(root: &Path) {
     // Another repository may contain these sources.
     let asks_git =
-        root.join(".git").exists() && env::var("PROFILE").is_ok_and(|it| it == "release");
+        root.join(".git").exists() && env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let git = |arguments: &[&str]| {
         asks_git.then(|| output(Command::new("git").arg("-C").arg(root).args(arguments)))?
     };

@@ -6,7 +6,8 @@ use std::ffi::OsString;
 use clap::builder::Resettable;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::client::call::CallArgs;
+use crate::call_args::CallArgs;
+use crate::cluster_choice::Sources;
 use crate::commands::{
     access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
     generate, identity, limits, man_pages, module, new, probe, query, relay, repair, serve,
@@ -156,12 +157,13 @@ impl Cli {
         let matches = match command.try_get_matches_from(&words) {
             Ok(matches) => matches,
             Err(error) => {
+                // One command of release 0.1.0 has a syntax that needs its own parser.
                 let (options, args) = compat::parse_old_line(&words).ok_or(error)?;
                 return Ok(Self { options, command: Command::OldSkip(args) });
             }
         };
         let mut cli = Self::from_arg_matches(&matches)?;
-        cli.options.choose_service(&matches);
+        cli.options.sources = Sources::of(&matches);
         Ok(cli)
     }
 }

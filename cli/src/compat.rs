@@ -6,26 +6,23 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use quorate_admin_api::write_old_names;
 use quorate_client::ServerRequest;
+use quorate_operator::UserPayload;
+use quorate_operator::escape::one_line;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
-use crate::client::call::CallArgs;
-use crate::commands::cluster::hash::NodeHash;
+use crate::call_args::WrittenCall;
 use crate::commands::module::show::ModuleDetails;
 use crate::commands::repair::skip::{self, RepairSkipArgs};
-use crate::commands::stream;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::commands::stream::{RequestPrinter, format_time, stream};
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::{Format, GlobalArgs};
-use crate::payload::PayloadArgs;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::{print, print_json};
 
 write_old_names!(ModuleDetails, "active" was "in-force");
-write_old_names!(NodeHash, "consistency-check" was "checkpoint");
 
-/// Returns the error that has taken the place of an old one.
+/// Returns the error that has replaced an old one.
 pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
     match name {
         "module-migration-given-up" => Some(Slug::ModuleMigrationAborted),
@@ -39,9 +36,13 @@ pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
 /// split from it. Directives for these crates come later, and so win.
 pub(crate) fn log_filter(filter: &str) -> String {
     let levels = filter.split(',').filter_map(|part| part.trim().strip_prefix("quorate_host="));
-    let crates = ["node", "gateway", "raft", "storage", "runtime"];
-    let added = levels.flat_map(|level| crates.map(|name| format!("quorate_{name}={level},")));
-    added.collect::<String>() + filter
+    let mut added = String::new();
+    for level in levels {
+        for name in ["node", "gateway", "raft", "storage", "runtime"] {
+            added += &format!("quorate_{name}={level},");
+        }
+    }
+    added + filter
 }
 
 #[derive(Debug, Args)]
@@ -50,16 +51,23 @@ pub(crate) struct WatchArgs {
     key: String,
 }
 
-/// `quorate watch`.
+/// Runs `quorate watch`, which is `quorate stream watch key=KEY` with a different output.
 pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let key = &args.key;
     if !(1..=256).contains(&key.len()) {
         return Err(CliError::input("a key has 1 to 256 bytes"));
     }
-    let arguments = vec![json!({ "watch": { "key": key } }).to_string()];
-    let call =
-        CallArgs { payload: PayloadArgs { arguments, hex: None, file: None }, session: None };
-    stream::print_with(&call, &format!("watching {key}"), print_notification, options).await
+    let json = to_raw_value(&json!({ "watch": { "key": key } })).expect("a value has JSON");
+    let command = WrittenCall::Payload(UserPayload::Json(json));
+    let waiting_message = format!("watching {key}");
+    let printer = RequestPrinter {
+        waiting_message: &waiting_message,
+        print: print_notification,
+        format: options.output,
+    };
+    let streaming = stream(&cluster, Some(command), None, &printer, cluster.deadline());
+    cluster.naming_errors(streaming).await
 }
 
 fn print_notification(
@@ -79,9 +87,10 @@ fn print_notification(
         Value { key: String, value: String },
         Deleted { key: String },
     }
-    let (seq, time) = (&request.id.to_string(), &stream::format_time(request.created_at));
+    let seq = request.id.to_string();
+    let time = format_time(request.created_at);
     if format == Format::Json {
-        return print_json(&Line { seq, time, notification });
+        return print_json(&Line { seq: &seq, time: &time, notification });
     }
     let change = match serde_json::from_str(notification.get()) {
         Ok(Notification::Value { key, value }) => format!("key={key} value={value}"),
@@ -116,8 +125,8 @@ enum OldRepairCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct OldSkipArgs {
-    #[arg(value_parser = parse_place)]
-    place: (u64, u32),
+    #[arg(value_parser = parse_operation)]
+    operation: OperationInLog,
     #[arg(long)]
     whole: bool,
     /// Has no effect, because the command changes only one node.
@@ -127,10 +136,19 @@ pub(crate) struct OldSkipArgs {
     data_dir: Option<PathBuf>,
 }
 
-fn parse_place(text: &str) -> Result<(u64, u32), &'static str> {
-    let place = text.split_once(':');
-    let place = place.and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
-    place.ok_or("expected INDEX:POSITION")
+/// The argument `INDEX:POSITION`: a log entry, and one of the operations in it.
+#[derive(Debug, Clone, Copy)]
+struct OperationInLog {
+    index: u64,
+    position: u32,
+}
+
+fn parse_operation(text: &str) -> Result<OperationInLog, &'static str> {
+    const EXPECTED: &str = "expected INDEX:POSITION";
+    let (index, position) = text.split_once(':').ok_or(EXPECTED)?;
+    let index = index.parse().map_err(|_| EXPECTED)?;
+    let position = position.parse().map_err(|_| EXPECTED)?;
+    Ok(OperationInLog { index, position })
 }
 
 pub(crate) fn parse_old_line(words: &[OsString]) -> Option<(GlobalArgs, OldSkipArgs)> {
@@ -141,7 +159,8 @@ pub(crate) fn parse_old_line(words: &[OsString]) -> Option<(GlobalArgs, OldSkipA
 
 /// `quorate repair skip INDEX:POSITION`. A node that panics exits, so no request can reach it.
 pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result {
-    let ((index, position), whole) = (args.place, args.whole);
+    let OperationInLog { index, position } = args.operation;
+    let whole = args.whole;
     let Some(data_dir) = args.data_dir.clone() else {
         let flag = if whole { " --whole" } else { "" };
         let text =

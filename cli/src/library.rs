@@ -1,14 +1,14 @@
-//! Tells the author of a module if its library lacks a correction of a wrong result.
+//! Finds out from a module's manifest which library it was built with, and warns if that library has known bugs.
 //!
-//! Each project has its own copy of the library, so a new `quorate` alone does not correct it.
+//! Each project has its own copy of the library, so installing a new `quorate` does not fix them.
 
 use std::sync::Once;
 
 use cargo_metadata::semver::Version;
 use serde::Deserialize;
 
-/// A release that corrects wrong results, with their symptoms in each library. The text is
-/// empty for a library without wrong results.
+/// A release that corrects wrong results, with their symptoms in each library. The string is empty for a library that
+/// did not have the bugs.
 struct Correction {
     release: Version,
     rust: &'static str,
@@ -31,6 +31,7 @@ static CORRECTIONS: [Correction; 2] = [
     },
 ];
 
+/// The warnings for a project that has a current library, but has not chosen whether it is strict.
 const NOT_STRICT_RUST: &str = "\
 warning: the module drops unknown fields within its arguments, and reads null as absence
   hint: to end this, add default = [\"quorate-guest/strict\"] to [features] in Cargo.toml";
@@ -41,48 +42,74 @@ warning: the module drops the unknown fields of rows and arguments, and only log
 /// The first release with a library for TypeScript. That library does not name its release.
 pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
 
-/// The fields of a module's manifest that tell its library.
+/// Projects with the library of this release or a later one expect dates in their generated clients.
+const FIRST_WITH_DATES: Version = Version::new(0, 1, 3);
+
+/// The fields of a module's manifest that describe its library.
 #[derive(Deserialize)]
 struct Manifest {
+    /// The release of the library.
     sdk: Option<Version>,
+    /// The version of QuickJS. Only a module in TypeScript has it.
     quickjs: Option<String>,
+    /// Whether the module refuses unknown fields. `None` if its author has not chosen.
     strict: Option<bool>,
+}
+
+/// Returns the manifest of a compiled module, as JSON.
+fn manifest_of(code: &[u8]) -> Option<Vec<u8>> {
+    quorate_engine::inspect(code).ok()?.manifest
+}
+
+/// Returns the version of QuickJS, if the module contains it.
+pub(crate) fn quickjs_version(code: &[u8]) -> Option<String> {
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest_of(code)?).ok()?;
+    Some(manifest.get("quickjs")?.as_str()?.to_owned())
+}
+
+/// Returns true if the project of this module expects dates in its generated clients.
+pub(crate) fn expects_dates(code: &[u8]) -> bool {
+    let Some(json) = manifest_of(code) else { return false };
+    let Ok(manifest) = serde_json::from_slice::<Manifest>(&json) else { return false };
+    manifest.sdk.is_some_and(|release| release >= FIRST_WITH_DATES)
 }
 
 /// Warns on standard error about a module that was just built, at most once in a process.
 pub(crate) fn warn_if_outdated(code: &[u8]) {
     static WARNED: Once = Once::new();
-    let manifest = quorate_engine::inspect(code).ok().and_then(|module| module.manifest);
-    if let Some(warning) = manifest.and_then(|manifest| warning(&manifest)) {
+    let Some(manifest) = manifest_of(code) else { return };
+    if let Some(warning) = warning(&manifest) {
         WARNED.call_once(|| eprintln!("{warning}"));
     }
 }
 
-/// Returns true if a module has the library of 0.1.3 or a later one, whose projects expect dates in their clients.
-pub(crate) fn expects_dates(code: &[u8]) -> bool {
-    let manifest = quorate_engine::inspect(code).ok().and_then(|module| module.manifest);
-    let manifest = manifest.and_then(|it| serde_json::from_slice::<Manifest>(&it).ok());
-    manifest.and_then(|it| it.sdk).is_some_and(|release| release >= Version::new(0, 1, 3))
-}
-
+/// Returns `None` if the library is current and strictness was chosen, or if the library is not one of Quorate's.
 fn warning(manifest: &[u8]) -> Option<String> {
     let Manifest { sdk, quickjs, strict } = serde_json::from_slice(manifest).ok()?;
     let is_typescript = quickjs.is_some();
-    let release = sdk.or_else(|| is_typescript.then_some(FIRST_TYPESCRIPT))?;
-    let missing = CORRECTIONS.iter().filter(|correction| release < correction.release);
-    let missing = missing.filter_map(|correction| {
+    let release = match sdk {
+        Some(release) => release,
+        None if is_typescript => FIRST_TYPESCRIPT,
+        None => return None,
+    };
+    let mut known_bugs = String::new();
+    for correction in &CORRECTIONS {
         let symptoms = if is_typescript { correction.typescript } else { correction.rust };
-        (!symptoms.is_empty()).then(|| format!("  before {}, {symptoms}\n", correction.release))
-    });
-    let missing: String = missing.collect();
-    if !missing.is_empty() {
+        if release < correction.release && !symptoms.is_empty() {
+            known_bugs += &format!("  before {}, {symptoms}\n", correction.release);
+        }
+    }
+    if !known_bugs.is_empty() {
         return Some(format!(
             "warning: the project's copy of the library lacks corrections of wrong results\n\
-             {missing}  hint: run `quorate module update-sdk`, and deploy the new build"
+             {known_bugs}  hint: run `quorate module update-sdk`, and deploy the new build"
         ));
     }
+    if strict.is_some() {
+        return None;
+    }
     let advice = if is_typescript { NOT_STRICT_TYPESCRIPT } else { NOT_STRICT_RUST };
-    strict.is_none().then(|| advice.to_owned())
+    Some(advice.to_owned())
 }
 
 #[cfg(test)]

@@ -2,18 +2,18 @@
 //!
 //! Results go to standard output, everything else to standard error.
 
-mod client;
+mod call_args;
+mod cluster_choice;
 mod command_line;
 mod commands;
 mod compat;
 mod error;
-#[path = "../operator/src/exit_code.rs"]
-mod exit_code;
 mod keys;
 mod library;
 mod local_node;
 mod module_crate;
 mod module_file;
+mod online;
 mod options;
 mod payload;
 mod services;
@@ -26,10 +26,10 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use quorate_runtime::build::BuildInfo;
 
-use crate::client::{online, online_with_all, online_with_partitions};
 use crate::command_line::{Cli, Command};
 use crate::commands::*;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 /// Nodes often free memory on another thread than the one that allocated it. mimalloc is made for
@@ -39,11 +39,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     completion::answer_shell();
-    let (commit, rustc) = (env!("QUORATE_COMMIT"), env!("QUORATE_RUSTC"));
+    let commit = env!("QUORATE_COMMIT");
+    let rustc = env!("QUORATE_RUSTC");
     BuildInfo { commit, rustc, ..BuildInfo::current() }.set_current();
     let Cli { options, command } = Cli::from_process();
     let exit = run(&command, &options).unwrap_or_else(|error| {
-        error.report(options.output, options.is_colored());
+        error::report(&error, &options);
         error.exit()
     });
     ExitCode::from(exit.0)
@@ -57,17 +58,17 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Compile(args) => compile::run(args),
         Command::New(args) => new::run(args, options),
         Command::Module(command) => module::run(command, options),
-        Command::Call(args) => online_with_partitions(call::run(args, options), options),
-        Command::Query(args) => online_with_partitions(query::run(args, options), options),
-        Command::Generate(args) => online_with_partitions(generate::run(args, options), options),
-        Command::Stream(args) => online_with_partitions(stream::run(args, options), options),
+        Command::Call(args) => online(call::run(args, options), options),
+        Command::Query(args) => online(query::run(args, options), options),
+        Command::Generate(args) => online(generate::run(args, options), options),
+        Command::Stream(args) => online(stream::run(args, options), options),
         Command::Watch(args) => online(compat::watch(args, options), options),
         Command::OldSkip(args) => online(compat::repair_skip(args, options), options),
-        Command::Work(args) => online_with_partitions(work::run(args, options), options),
+        Command::Work(args) => online(work::run(args, options), options),
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),
-        Command::Relay(args) => online_with_all(relay::run(args, options), options),
+        Command::Relay(args) => online(relay::run(args, options), options),
         Command::Identity(command) => identity::run(command, options),
         Command::Access(command) => access::run(command, options),
         Command::Limits(command) => limits::run(command, options),

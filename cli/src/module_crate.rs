@@ -12,8 +12,7 @@ use cargo_metadata::{CrateType, Message, Metadata, MetadataCommand, Package};
 use clap::Args;
 use quorate_toolchain::GuestToolchain;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 
 /// Target directory of modules, inside cargo's own.
 const TARGET_DIR: &str = "quorate";
@@ -71,13 +70,18 @@ impl CrateArgs {
 
 /// Returns the nearest directory, from `dir` upwards, with the sources of a module in Rust or TypeScript.
 pub(crate) fn enclosing_project(dir: &Path) -> Option<PathBuf> {
-    let is_project = |dir: &&Path| {
-        let text = |file| std::fs::read_to_string(dir.join(file)).unwrap_or_default();
-        let manifest = text("Cargo.toml");
-        (manifest.contains(SDK) && manifest.contains("cdylib"))
-            || (dir.join("package.json").is_file() && text("tsconfig.json").contains("\"quorate\""))
-    };
-    dir.canonicalize().ok()?.ancestors().find(is_project).map(Path::to_owned)
+    let absolute = dir.canonicalize().ok()?;
+    absolute.ancestors().find(|ancestor| is_module_project(ancestor)).map(Path::to_owned)
+}
+
+/// Guesses from words in the project's files. The result only chooses a hint or a warning.
+fn is_module_project(dir: &Path) -> bool {
+    let read = |file| std::fs::read_to_string(dir.join(file)).unwrap_or_default();
+    let manifest = read("Cargo.toml");
+    if manifest.contains(SDK) && manifest.contains("cdylib") {
+        return true;
+    }
+    dir.join("package.json").is_file() && read("tsconfig.json").contains("\"quorate\"")
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +98,7 @@ pub(crate) struct ModuleCrate {
     metadata: Metadata,
     toolchain: GuestToolchain,
     is_offline: bool,
-    /// Arguments of cargo that turn checks on.
+    /// Arguments of cargo that turn on overflow checks and debug assertions (`checks.rs`).
     checks: Vec<&'static str>,
 }
 
@@ -134,7 +138,8 @@ impl ModuleCrate {
     /// Returns the command that compiles the module. The caller chooses a `--message-format` with JSON,
     /// and reads the output.
     pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
-        let (root, target) = (self.workspace(), self.target().join(TARGET_DIR));
+        let root = self.workspace();
+        let target = self.target().join(TARGET_DIR);
         let mut cargo =
             self.toolchain.cargo("rustc", root, &target, &[(root, self.package.name.as_str())]);
         // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.
@@ -148,7 +153,7 @@ impl ModuleCrate {
             Profile::Release => cargo.arg("--release"),
             Profile::Quick => cargo
                 .args(["--profile", QUICK])
-                .args(QUICK_SETTINGS.map(|it| format!("--config=profile.{QUICK}.{it}"))),
+                .args(QUICK_SETTINGS.map(|setting| format!("--config=profile.{QUICK}.{setting}"))),
         };
         if let Some(feature) = feature {
             cargo.args(["--features", feature]);
@@ -162,8 +167,11 @@ impl ModuleCrate {
     /// Returns the compiled module, if this message of cargo announces it.
     pub(crate) fn compiled_file(&self, message: Message) -> Option<PathBuf> {
         let Message::CompilerArtifact(artifact) = message else { return None };
+        if artifact.package_id != self.package.id {
+            return None;
+        }
         let file = artifact.filenames.into_iter().find(|file| file.extension() == Some("wasm"))?;
-        (artifact.package_id == self.package.id).then(|| file.into())
+        Some(file.into())
     }
 
     pub(crate) fn build_failed(&self) -> CliError {

@@ -3,8 +3,8 @@
 pub(crate) mod admission;
 pub(crate) mod schema;
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::error::{CliError, Result};
 use crate::terminal::input::read_file;
@@ -18,19 +18,23 @@ pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>> {
 
 pub(crate) fn write_atomically(file: &Path, code: &[u8]) -> Result<()> {
     let incoming = file.with_extension("wasm.incoming");
-    file.parent()
-        .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| fs::write(&incoming, code))
-        .and_then(|()| fs::rename(&incoming, file))
-        .map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))
+    let write = || -> io::Result<()> {
+        if let Some(directory) = file.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        fs::write(&incoming, code)?;
+        fs::rename(&incoming, file)
+    };
+    write().map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))
 }
 
-/// Returns the path relative to the current directory, if the file is below it.
+/// Returns the path relative to the current directory if the file is below it, and otherwise the path as it is.
 pub(crate) fn relative(file: &Path) -> PathBuf {
-    let current = std::env::current_dir().and_then(|current| current.canonicalize());
-    let below = current.and_then(|current| {
-        let absolute = file.canonicalize()?;
-        Ok(absolute.strip_prefix(current).map(Path::to_path_buf).ok())
-    });
-    below.ok().flatten().unwrap_or_else(|| file.to_path_buf())
+    below_current_directory(file).unwrap_or_else(|| file.to_path_buf())
+}
+
+fn below_current_directory(file: &Path) -> Option<PathBuf> {
+    let current = std::env::current_dir().ok()?.canonicalize().ok()?;
+    let absolute = file.canonicalize().ok()?;
+    absolute.strip_prefix(current).ok().map(Path::to_path_buf)
 }

@@ -7,10 +7,12 @@ use std::time::Duration;
 use clap::{ArgAction, Args, ValueEnum};
 use humantime_serde::re::humantime;
 use quorate_node::config::{Endpoint, HostPort};
+use quorate_schema::PARTITIONS_MAX;
 
-use crate::services::{Choice, PARTITIONS_MAX};
+use crate::cluster_choice::Sources;
 
 /// Options of every command. Users may write them before or after the command.
+// `cluster_choice.rs` turns them into a cluster.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalArgs {
@@ -18,9 +20,6 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "QUORATE_ENDPOINTS", value_name = "ENDPOINTS")]
     #[arg(value_delimiter = ',', default_value = "tcp://127.0.0.1:7400", hide_env_values = true)]
     pub(crate) endpoints: Vec<Endpoint>,
-    /// True if the endpoints come from the command line, the environment or a service.
-    #[arg(skip)]
-    pub(crate) endpoints_given: bool,
     /// Directory with your identity, for a secure cluster
     #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "DIR")]
     #[arg(hide_env_values = true)]
@@ -38,7 +37,7 @@ pub(crate) struct GlobalArgs {
     #[arg(hide_env_values = true)]
     pub(crate) services: Option<PathBuf>,
     #[arg(skip)]
-    pub(crate) choice: Choice,
+    pub(crate) sources: Sources,
     /// Format of results and errors; JSON has ids and indexes as strings
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
@@ -67,10 +66,6 @@ pub(crate) enum Format {
 }
 
 impl GlobalArgs {
-    pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.endpoints.iter().map(Endpoint::to_string).collect()
-    }
-
     /// Returns true if standard error may have colours.
     pub(crate) fn is_colored(&self) -> bool {
         let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());

@@ -2,14 +2,12 @@
 //! as bytes.
 
 pub(crate) mod by_name;
-#[path = "../operator/src/converter.rs"]
-pub(crate) mod converter;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_admin_api::ARGUMENT_BYTES_MAX;
-use serde_json::value::RawValue;
+use quorate_operator::UserPayload;
 
 use self::by_name::begin_with_name;
 use crate::error::{CliError, Result};
@@ -47,25 +45,17 @@ fn parse_hex(text: &str) -> Result<HexBytes, String> {
     bytes.ok_or_else(|| "expected two hexadecimal digits for each byte".to_owned())
 }
 
-/// A payload in the form in which users write and read it.
-#[derive(Debug, Clone)]
-pub(crate) enum UserPayload {
-    Json(Box<RawValue>),
-    /// Shown in hexadecimal.
-    Bytes(Vec<u8>),
-}
-
-impl UserPayload {
+impl PayloadArgs {
     /// Reads the payload that the arguments give. Returns `None` if they begin with a name: the
     /// schema of the module is then necessary.
-    pub(crate) fn read(args: &PayloadArgs) -> Result<Option<Self>> {
-        if let Some(bytes) = &args.hex {
-            return Ok(Some(Self::Bytes(bytes.0.clone())));
+    pub(crate) fn read(&self) -> Result<Option<UserPayload>> {
+        if let Some(bytes) = &self.hex {
+            return Ok(Some(UserPayload::Bytes(bytes.0.clone())));
         }
-        if let Some(path) = &args.file {
-            return read_file(path, INPUT_BYTES_MAX).map(Self::Bytes).map(Some);
+        if let Some(path) = &self.file {
+            return read_file(path, INPUT_BYTES_MAX).map(UserPayload::Bytes).map(Some);
         }
-        let json = match &args.arguments[..] {
+        let json = match &self.arguments[..] {
             arguments if begin_with_name(arguments) => return Ok(None),
             [json] => json,
             [_, second, ..] => {
@@ -79,7 +69,7 @@ impl UserPayload {
             Some(path) => (read_text(path, INPUT_BYTES_MAX)?, input::name(path)),
             None => (json.to_owned(), "the argument".to_owned()),
         };
-        serde_json::from_str(&text).map(Self::Json).map(Some).map_err(|error| {
+        serde_json::from_str(&text).map(UserPayload::Json).map(Some).map_err(|error| {
             let error = CliError::input(format!("{name} is not JSON: {error}"));
             if path.is_some() {
                 return error;
@@ -88,28 +78,6 @@ impl UserPayload {
                 "quote JSON for the shell: quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'",
             )
         })
-    }
-
-    /// Formats the payload for text output.
-    pub(crate) fn text(&self) -> String {
-        match self {
-            Self::Json(json) => json.get().to_owned(),
-            Self::Bytes(bytes) => hex::encode(bytes),
-        }
-    }
-
-    pub(crate) fn json(&self) -> Option<&RawValue> {
-        match self {
-            Self::Json(json) => Some(json),
-            Self::Bytes(_) => None,
-        }
-    }
-
-    pub(crate) fn hex(&self) -> Option<String> {
-        match self {
-            Self::Json(_) => None,
-            Self::Bytes(bytes) => Some(hex::encode(bytes)),
-        }
     }
 }
 

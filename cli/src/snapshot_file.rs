@@ -1,7 +1,13 @@
-//! Reads a snapshot file in constant memory, and explains what is wrong with a bad one.
+//! Reads a snapshot file in constant memory.
+//!
+//! A snapshot has all records of the replicated state, sorted by key: first the metadata, then other records of the
+//! host such as sessions, and then the module's data. The file is read forwards only.
+
+pub(crate) mod problems;
+pub(crate) mod target;
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 
 use quorate_admin_api::data::ModuleData;
@@ -11,40 +17,16 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::records::UndoValue;
 use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SeekableSource, SnapshotDecodeError, SnapshotDecoder, SnapshotHeader,
-    SnapshotSource, checked_payload, has_magic,
 };
 use quorate_core::state::Visit;
 use quorate_core::{keys, query};
+use quorate_operator::Progress as _;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use self::problems::{first_chunk_problem, problem_at_ends, refusal, unreadable};
+use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::terminal::input;
-use crate::terminal::progress::Progress;
-
-/// The first bytes of compressed files, and the program that made them.
-const COMPRESSORS: [(&[u8], &str); 4] =
-    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
-const CUT_OFF: &str = "it is cut off, or its end is damaged";
-const COPY_HINT: &str = "use another copy, or save a new snapshot";
-
-/// Returns the problem and a hint if a file with this first chunk is not a sound snapshot.
-pub(crate) fn first_chunk_problem(chunk: &[u8]) -> Option<(String, String)> {
-    if checked_payload(0, chunk).is_some() {
-        return None;
-    }
-    if has_magic(chunk) {
-        let problem = if chunk.len() < CHUNK_BYTES_MAX { CUT_OFF } else { "its start is damaged" };
-        return Some((problem.to_owned(), COPY_HINT.to_owned()));
-    }
-    if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| chunk.starts_with(magic)) {
-        let hint = format!("run `{program} -dc FILE | quorate ...`, with - as the file");
-        return Some((format!("it is compressed with {program}"), hint));
-    }
-    let problem =
-        if chunk.is_empty() { "it is empty" } else { "it is damaged, or is not a snapshot" };
-    Some((problem.to_owned(), "`quorate snapshot save` writes a snapshot".to_owned()))
-}
+use crate::terminal::progress::ProgressBar;
 
 /// An open snapshot. Shows its progress until it is dropped.
 pub(crate) struct SnapshotFile {
@@ -52,10 +34,12 @@ pub(crate) struct SnapshotFile {
     pub(crate) bytes: u64,
     /// The records before the sessions, such as the time and the active module.
     pub(crate) metadata: InMemoryState,
-    pub(crate) progress: Progress,
+    pub(crate) progress: ProgressBar,
+    /// Names the file in errors.
     name: String,
     records: Cursor,
-    /// Set if the snapshot was saved during a migration. The data from before lies later in the file.
+    /// A second cursor, if the snapshot was saved during a migration. The values from before the migration are in
+    /// separate records, later in the file.
     undo_values: Option<Cursor>,
 }
 
@@ -68,25 +52,32 @@ impl SnapshotFile {
         Self::new(&file, name, options)
     }
 
+    /// Checks both ends of an open file, and reads its metadata.
     pub(crate) fn new(file: &File, name: String, options: &GlobalArgs) -> Result<Self> {
         let failed = |error| unreadable(&name, error);
         let bytes = file.metadata().map_err(|error| failed(error.into()))?.len();
-        if let Some((problem, hint)) = problem(file, bytes).map_err(|error| failed(error.into()))? {
-            return Err(refusal(&name, &problem).hint(hint));
+        if let Some(problem) = problem_at_ends(file, bytes).map_err(|error| failed(error.into()))? {
+            return Err(refusal(&name, &problem.text).hint(problem.hint));
         }
+
         let (mut records, header) = Cursor::open(file).map_err(failed)?;
         let mut metadata = InMemoryState::default();
-        let sessions = keys::profiles().0;
-        while let Some((key, value)) = records.current.take_if(|(key, _)| *key < sessions) {
+        let (first_session_key, _) = keys::profiles();
+        while let Some((key, value)) = records.current.take_if(|(key, _)| *key < first_session_key)
+        {
             metadata.0.insert(key, value.into());
             records.advance().map_err(failed)?;
         }
-        let migration = query::migration(&metadata);
-        let undo_values = match migration.map_err(|fault| refusal(&name, &fault.message))? {
-            Some(it) if it.hides_changes() => Some(Cursor::open(file).map_err(failed)?.0),
-            _ => None,
-        };
-        let progress = Progress::new(options);
+
+        let migration =
+            query::migration(&metadata).map_err(|fault| refusal(&name, &fault.message))?;
+        let mut undo_values = None;
+        if migration.is_some_and(|migration| migration.hides_changes()) {
+            let (cursor, _) = Cursor::open(file).map_err(failed)?;
+            undo_values = Some(cursor);
+        }
+
+        let progress = ProgressBar::new(options);
         progress.begin(header.keys, "reading the snapshot");
         Ok(Self { header, bytes, metadata, progress, name, records, undo_values })
     }
@@ -122,24 +113,29 @@ impl ModuleData for SnapshotFile {
     type Error = CliError;
 
     fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit) -> Result<()> {
-        let undo_prefix = keys::undos().0;
+        let (undo_prefix, _) = keys::undos();
         let mut next = [&[MODULE_DATA], start].concat();
         loop {
             self.seek(Some(&next))?;
+            // Each cursor is at its first key from `next` on. The smaller key comes first. If both have the same
+            // key, the old value wins.
             let new = self.records.under(&[MODULE_DATA]);
             let old = self.undo_values.as_ref().and_then(|cursor| cursor.under(&undo_prefix));
-            let old = old.filter(|old| new.is_none_or(|new| old.0 <= new.0));
+            let old = old.filter(|(old_key, _)| new.is_none_or(|(new_key, _)| *old_key <= new_key));
             let (key, answer) = match (old, new) {
                 (Some((key, undo)), _) => match UndoValue::from_bytes(undo) {
-                    Ok(UndoValue(value)) => (key, value.map(|value| visit(key, &value))),
+                    Ok(UndoValue(Some(value))) => (key, visit(key, &value)),
+                    // The migration has added this key.
+                    Ok(UndoValue(None)) => (key, Visit::More),
                     Err(error) => return Err(self.refusal(&error.to_string())),
                 },
-                (None, Some((key, value))) => (key, Some(visit(key, value))),
+                (None, Some((key, value))) => (key, visit(key, value)),
                 (None, None) => return Ok(()),
             };
-            if answer == Some(Visit::Stop) {
+            if answer == Visit::Stop {
                 return Ok(());
             }
+            // The smallest key after this one.
             next = [&[MODULE_DATA], key, &[0]].concat();
         }
     }
@@ -150,6 +146,7 @@ struct Cursor {
     decoder: SnapshotDecoder<SeekableSource<File>>,
     /// The key and the value. `None` after the last record.
     current: Option<(Vec<u8>, Vec<u8>)>,
+    /// The number of records that were read.
     read: u64,
 }
 
@@ -162,8 +159,11 @@ impl Cursor {
     }
 
     fn advance(&mut self) -> Result<(), SnapshotDecodeError> {
-        self.current = self.decoder.next_record()?.map(|it| (it.key.to_vec(), it.value));
-        self.read += u64::from(self.current.is_some());
+        self.current =
+            self.decoder.next_record()?.map(|record| (record.key.to_vec(), record.value));
+        if self.current.is_some() {
+            self.read += 1;
+        }
         Ok(())
     }
 
@@ -190,41 +190,14 @@ fn seekable(path: &Path) -> io::Result<File> {
     }
     let mut stream = input::open(path)?;
     let mut copy = tempfile::tempfile()?;
-    let mut first = Vec::new();
-    io::copy(&mut io::Read::take(&mut stream, CHUNK_BYTES_MAX as u64), &mut first)?;
-    io::copy(&mut &first[..], &mut copy)?;
+    let mut first_chunk = Vec::new();
+    stream.by_ref().take(CHUNK_BYTES_MAX as u64).read_to_end(&mut first_chunk)?;
+    copy.write_all(&first_chunk)?;
     // A stream of something else may have no end.
-    if first_chunk_problem(&first).is_none() {
+    if first_chunk_problem(&first_chunk).is_none() {
         io::copy(&mut stream, &mut copy)?;
     }
     Ok(copy)
-}
-
-/// Checks the first and the last chunk, so that most bad files are refused at once.
-fn problem(file: &File, bytes: u64) -> io::Result<Option<(String, String)>> {
-    let mut source = SeekableSource(file);
-    let first = source.chunk(0)?.unwrap_or_default();
-    let last = bytes.saturating_sub(1) / CHUNK_BYTES_MAX as u64;
-    let is_cut = checked_payload(last, &source.chunk(last)?.unwrap_or_default()).is_none();
-    let cut_off = || is_cut.then(|| (CUT_OFF.to_owned(), COPY_HINT.to_owned()));
-    Ok(first_chunk_problem(&first).or_else(cut_off))
-}
-
-fn unreadable(name: &str, error: SnapshotDecodeError) -> CliError {
-    match error {
-        SnapshotDecodeError::Io(error) => CliError::host(format!("cannot read {name}: {error}")),
-        SnapshotDecodeError::Malformed(why) => {
-            refusal(name, &format!("it is damaged or incomplete: {why}")).hint(COPY_HINT)
-        }
-        SnapshotDecodeError::Format(format) => {
-            refusal(name, &format!("it has the format {format} of a later release"))
-                .hint("use the `quorate` of that release")
-        }
-    }
-}
-
-fn refusal(name: &str, problem: &str) -> CliError {
-    CliError::new(Exit::REFUSED, Slug::SnapshotUnreadable, format!("cannot use {name}: {problem}"))
 }
 
 #[cfg(test)]

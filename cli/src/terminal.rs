@@ -1,8 +1,7 @@
 //! Input, output, questions and signals.
 
 pub(crate) mod confirm;
-#[path = "../operator/src/escape.rs"]
-pub(crate) mod escape;
+pub(crate) mod dialog;
 pub(crate) mod input;
 pub(crate) mod log_line;
 pub(crate) mod output;

@@ -1,4 +1,7 @@
 //! Builds a project in TypeScript. Node.js does the work, with `guest-js/runtime/build.mjs`.
+//!
+//! That script and the files it needs are embedded in this program. Each build writes them to a temporary directory,
+//! and runs the script. The script leaves the modules and a file `result.json` there.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -9,8 +12,7 @@ use quorate_core::module::ModuleLimits;
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_crate::CrateArgs;
 use crate::module_file::admission::rejected;
 use crate::module_file::{read_module, schema};
@@ -24,12 +26,16 @@ macro_rules! runtime_files {
     };
 }
 
-/// The files that Node.js needs. The first one is the program.
+/// The file that Node.js runs.
+const MAIN_SCRIPT: &str = "build.mjs";
+/// The name and the content of each file that Node.js needs.
 const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "build.mjs",
     "bundle.mjs",
     "globals.mjs",
+    "missing-globals.mjs",
     "module.mjs",
+    "positions.mjs",
     "prelude.mjs",
     "project.mjs",
     "snapshot.mjs",
@@ -46,11 +52,11 @@ pub(crate) fn is_project(args: &CrateArgs) -> bool {
     has("package.json") && !has("Cargo.toml") && args.package.is_none()
 }
 
-/// Returns the version of QuickJS, if the module contains it.
-pub(crate) fn quickjs_version(code: &[u8]) -> Option<String> {
-    let manifest = quorate_engine::inspect(code).ok()?.manifest?;
-    let manifest: serde_json::Value = serde_json::from_slice(&manifest).ok()?;
-    Some(manifest.get("quickjs")?.as_str()?.to_owned())
+/// The parts of a project that a build covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BuildScope {
+    Module,
+    ModuleAndTests,
 }
 
 /// The result of a build. Its paths are relative to the project.
@@ -88,14 +94,17 @@ pub(crate) struct BuiltModule {
 }
 
 impl BuiltModule {
+    /// Sets `code` to the built file with the schema appended. Fails if a node would find that too large.
     fn read_code(&mut self) -> Result<()> {
         let code = read_module(&self.file)?;
         self.code = schema::append(&self.target, &code, self.schema.as_bytes())?;
-        let (bytes, bytes_max) = (self.code.len() as u64, ModuleLimits::default().module_bytes_max);
+        let bytes = self.code.len() as u64;
+        let bytes_max = ModuleLimits::default().module_bytes_max;
         if bytes <= bytes_max {
             return Ok(());
         }
-        let (file, largest) = (self.target.display(), &self.largest);
+        let file = self.target.display();
+        let largest = &self.largest;
         let text = format!("{file} has {bytes} bytes, at most {bytes_max} are allowed; {largest}");
         Err(rejected("module-too-large", text).hint(
             "import only the parts that you use; data that top-level code creates counts too",
@@ -103,6 +112,7 @@ impl BuiltModule {
     }
 }
 
+/// The content of `result.json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum ScriptResult {
@@ -128,18 +138,21 @@ impl BuildScript {
         Ok(Self { directory })
     }
 
-    /// Builds the module, and perhaps its tests. Blocks.
-    pub(crate) fn run(project: &Path, with_tests: bool) -> Result<BuiltProject> {
+    /// Builds a project. Blocks.
+    pub(crate) fn run(project: &Path, scope: BuildScope) -> Result<BuiltProject> {
         let script = Self::new()?;
-        let status = script.command(project).args(with_tests.then_some("--tests")).status();
-        script.result(status)
+        let mut node = script.command(project);
+        if scope == BuildScope::ModuleAndTests {
+            node.arg("--tests");
+        }
+        script.result(node.status())
     }
 
     /// Returns the command that builds the module. It prints only to standard error.
     pub(crate) fn command(&self, project: &Path) -> Command {
         let directory = self.directory.path();
         let mut node = Command::new(NODE);
-        node.arg(directory.join(SCRIPT_FILES[0].0)).arg(directory);
+        node.arg(directory.join(MAIN_SCRIPT)).arg(directory);
         node.current_dir(project).stdin(Stdio::null()).stdout(io::stderr());
         node
     }
@@ -169,6 +182,11 @@ impl BuildScript {
             }
         }
     }
+}
+
+/// Returns the error for a build that has succeeded without producing a module.
+pub(crate) fn no_module() -> CliError {
+    CliError::host("the build has no module")
 }
 
 /// Converts the error of starting Node.js.

@@ -83,11 +83,11 @@ impl CallError {
 }
 
 /// Reason for [`CallError::Rejected`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallRejection {
     /// The module returned an application error.
-    #[error("application error {code}, {} bytes", payload.len())]
+    #[error("application error {code}{}", describe_payload(payload))]
     Application {
         /// Error code, defined by the module.
         code: u32,
@@ -106,6 +106,45 @@ pub enum CallRejection {
     /// The cluster no longer has the outcome, so it is unknown. Two processes share the session.
     #[error("the cluster no longer has the outcome")]
     Evicted,
+}
+
+/// Shows a payload as a string if it is one, because `main` prints its error in this form.
+impl std::fmt::Debug for CallRejection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Application { code, payload } => {
+                let mut fields = f.debug_struct("Application");
+                fields.field("code", code);
+                match printable(payload) {
+                    Some(text) => fields.field("payload", &text),
+                    None => fields.field("payload", payload),
+                };
+                fields.finish()
+            }
+            Self::Trapped { code } => f.debug_struct("Trapped").field("code", code).finish(),
+            Self::Conflict => f.write_str("Conflict"),
+            Self::Evicted => f.write_str("Evicted"),
+        }
+    }
+}
+
+/// Returns the end of the message for an application error. Both libraries write their errors as text or JSON.
+fn describe_payload(payload: &[u8]) -> String {
+    match printable(payload) {
+        Some(text) => format!(": {text}"),
+        None => format!(", {} bytes", payload.len()),
+    }
+}
+
+/// Returns the payload if it is one short line of text. It may quote other users, so it must not control a terminal.
+fn printable(payload: &[u8]) -> Option<&str> {
+    const BYTES_MAX: usize = 2048;
+    let text = str::from_utf8(payload).ok()?;
+    let is_safe = |char: char| {
+        !char.is_control() && !matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    let is_printable = (1..=BYTES_MAX).contains(&text.len()) && text.chars().all(is_safe);
+    if is_printable { Some(text) } else { None }
 }
 
 /// Reason for [`CallError::NotApplied`].
@@ -305,3 +344,18 @@ pub struct KeyFileError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the cluster did not confirm the close in time; the session expires by itself")]
 pub struct CloseError;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn application_error_shows_its_message_if_that_is_safe() {
+        let error =
+            |payload: &[u8]| CallRejection::Application { code: 1, payload: payload.into() };
+        assert_eq!(error(b"no such member").to_string(), "application error 1: no such member");
+        assert!(format!("{:?}", error(b"no such member")).contains("\"no such member\""));
+        assert_eq!(error(b"\x1b[2J").to_string(), "application error 1, 4 bytes");
+        assert_eq!(error(b"\xff").to_string(), "application error 1, 1 bytes");
+    }
+}

@@ -59,6 +59,9 @@ mod transport;
 mod typed;
 #[cfg(feature = "typed")]
 mod worker;
+#[cfg(feature = "typed")]
+#[doc(hidden)]
+pub mod worker_loop;
 
 pub use builder::ClientBuilder;
 pub use client::{AppliedCommand, Client, ConnectionState, QueryAnswer, Topology};

@@ -1,4 +1,8 @@
 //! A client of a service with partitions.
+//!
+//! Each partition is a cluster of its own, and has a part of the keys. The *place* of a cluster is
+//! its position in the service, such as partition 2 of 4. The client tells each cluster which place
+//! it expects, so that a wrong list of endpoints cannot send a key to the wrong partition.
 
 use std::sync::Arc;
 
@@ -15,8 +19,8 @@ const PLACE_CAPABILITY: &str = "quorate.place";
 
 /// A [`Client`] for each partition of a service. Cheap to clone, and clones share the sessions.
 ///
-/// It has the methods of a `#[module]`, and sends each call to the partition of its key. Each cluster checks that
-/// its position in the list is right.
+/// It has the methods of a `#[module]`, and sends each call to the partition that owns the call's partition key. Each
+/// cluster checks that it has the right position in the list.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -44,15 +48,18 @@ impl PartitionedClient {
     /// Creates the clients without connecting them. The builder of partition 1 comes first.
     ///
     /// # Errors
-    /// [`ConnectError`] if a setting is invalid, or unless there are 1 to 64 builders.
+    /// [`ConnectError`] if a setting is invalid, or if the number of builders is not from 1 to 64.
     ///
     /// # Panics
     /// Panics outside a tokio runtime.
     pub fn new(partitions: impl IntoIterator<Item = ClientBuilder>) -> Result<Self, ConnectError> {
         let builders: Vec<_> = partitions.into_iter().collect();
-        let count = check_count(builders.len())?;
-        let clients = (1..).zip(builders).map(|(number, it)| placed(it, number, count).build());
-        Ok(Self { partitions: clients.collect::<Result<_, _>>()? })
+        let count = check_partition_count(builders.len())?;
+        let mut clients = Vec::with_capacity(builders.len());
+        for (partition, builder) in (1..).zip(builders) {
+            clients.push(with_expected_place(builder, partition, count).build()?);
+        }
+        Ok(Self { partitions: clients.into() })
     }
 
     /// Waits until all partitions are connected. Cancel-safe.
@@ -63,13 +70,17 @@ impl PartitionedClient {
     /// The first [`ConnectError`] of a partition. If the list is wrong, the session is
     /// [refused](crate::SessionEndReason::Refused) with a message that begins with `wrong-place`.
     pub async fn connect(&self) -> Result<(), ConnectError> {
-        try_join_all(self.partitions.iter().map(Client::connect)).await.map(drop)
+        try_join_all(self.partitions.iter().map(Client::connect)).await?;
+        Ok(())
     }
 
-    /// Returns the client of the partition that has a key. Give an integer as its decimal digits.
+    /// Returns the client of the partition that owns a partition key. Pass an integer as its decimal digits.
     #[must_use]
     pub fn for_key(&self, key: &str) -> &Client {
-        &self.partitions[partition_of(key, self.partitions.len() as u32) as usize - 1]
+        let count = self.partitions.len() as u32;
+        let partition = partition_of(key, count);
+        // Partitions are numbered from 1.
+        &self.partitions[partition as usize - 1]
     }
 
     /// Returns the clients of all partitions, for calls without a key. Partition 1 comes first.
@@ -81,17 +92,21 @@ impl PartitionedClient {
     /// Closes all sessions, as [`Client::close`] does.
     ///
     /// # Errors
-    /// The first [`CloseError`] of a partition. The other sessions are closed nevertheless.
+    /// The first [`CloseError`] of a partition. The other sessions are still closed.
     pub async fn close(&self) -> Result<(), CloseError> {
-        join_all(self.partitions.iter().map(Client::close)).await.into_iter().collect()
+        let results = join_all(self.partitions.iter().map(Client::close)).await;
+        results.into_iter().collect()
     }
 
     fn for_call<T: 'static>(&self, call: &TypedCall<T>) -> Result<&Client, TypedCallError> {
-        match (call.key(), &*self.partitions) {
-            (_, [only]) => Ok(only),
-            (Some(key), _) => Ok(self.for_key(key)),
-            (None, _) if call.payload().is_err() => Err(TypedCallError::NotEncodable),
-            (None, _) => Err(TypedCallError::NoKey),
+        if let [only] = &*self.partitions {
+            return Ok(only);
+        }
+        match call.key() {
+            Some(key) => Ok(self.for_key(key)),
+            // The key may be missing only because the arguments cannot be encoded.
+            None if call.payload().is_err() => Err(TypedCallError::NotEncodable),
+            None => Err(TypedCallError::NoKey),
         }
     }
 }
@@ -116,11 +131,19 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
     }
 }
 
-pub(crate) fn check_count(count: usize) -> Result<u32, ConnectError> {
-    let valid = u32::try_from(count).ok().filter(|count| (1..=PARTITIONS_MAX).contains(count));
-    valid.ok_or(ConnectError::InvalidPartitionCount { count })
+/// Returns `count` if a service can have that many partitions.
+pub(crate) fn check_partition_count(count: usize) -> Result<u32, ConnectError> {
+    match u32::try_from(count) {
+        Ok(valid) if (1..=PARTITIONS_MAX).contains(&valid) => Ok(valid),
+        _ => Err(ConnectError::InvalidPartitionCount { count }),
+    }
 }
 
-pub(crate) fn placed(builder: ClientBuilder, partition: u32, count: u32) -> ClientBuilder {
+/// Makes the cluster refuse the session unless it is partition `partition` of `count`.
+pub(crate) fn with_expected_place(
+    builder: ClientBuilder,
+    partition: u32,
+    count: u32,
+) -> ClientBuilder {
     builder.capability(PLACE_CAPABILITY, format!("{partition} of {count}"))
 }

@@ -54,12 +54,14 @@ pub trait Transport: Send + Sync + 'static {
 /// Result of [`Transport::connect`].
 type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 
-/// Calls `open` with the `host:port` of `endpoint`, and names the endpoint in its error.
+/// The part of [`Transport::connect`] that all transports share. Calls `open` with the `host:port` of
+/// `endpoint`, and adds the endpoint to its error.
 fn connect_with<F>(endpoint: String, open: impl FnOnce(String) -> F) -> Connecting
 where
     F: Future<Output = io::Result<NodeConnection>> + Send + 'static,
 {
-    let opening = open(endpoint.strip_prefix("tcp://").unwrap_or(&endpoint).to_owned());
+    let address = endpoint.strip_prefix("tcp://").unwrap_or(&endpoint);
+    let opening = open(address.to_owned());
     Box::pin(async {
         opening.await.map_err(|error| TransportError { endpoint, source: Arc::new(error) })
     })

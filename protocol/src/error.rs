@@ -43,7 +43,7 @@ pub enum DecodeError {
     /// The frame does not begin with `zraft`.
     #[error("frame does not begin with the signature of the protocol")]
     BadSignature,
-    /// The frame has an unknown version, or another version than the decoder.
+    /// The frame has an unknown version, or a different version from the decoder.
     #[error("protocol version {version} is not supported here")]
     UnsupportedVersion {
         /// Version of the frame.

@@ -17,14 +17,18 @@ pub fn normalize(text: &str) -> String {
 /// # Errors
 /// Returns what the bytes are instead of UTF-8, such as `UTF-16, not UTF-8`.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    match (bytes, str::from_utf8(bytes)) {
-        // Windows PowerShell writes this. Without a mark, ASCII in UTF-16 is also valid UTF-8.
-        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..], _) => {
-            Err("UTF-16, not UTF-8")
-        }
-        (_, Ok(text)) => Ok(normalize(text)),
-        (_, Err(_)) => Err("not UTF-8"),
+    if is_utf_16(bytes) {
+        return Err("UTF-16, not UTF-8");
     }
+    str::from_utf8(bytes).map(normalize).map_err(|_| "not UTF-8")
+}
+
+/// Returns true if a file that begins with these bytes is in UTF-16, as Windows PowerShell writes it.
+pub fn is_utf_16(start: &[u8]) -> bool {
+    let has_byte_order_mark = matches!(start, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    // ASCII in UTF-16 is also valid UTF-8, in which every second byte is zero.
+    let begins_with_ascii = matches!(start, [_, 0, _, 0, ..] | [0, _, 0, _, ..]);
+    has_byte_order_mark || begins_with_ascii
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ pub struct SimMachine {
     calls: u64,
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
-    /// See [`SimMachine::accept_change`].
+    /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
     /// During an upgrade, the keys that it has written.
     written: Option<BTreeSet<Vec<u8>>>,
@@ -321,15 +321,16 @@ impl SimMachine {
         let recorder = Recorder::new(Arc::clone(library), mode);
         let active = self.active()?;
         let limits = &self.limits.module;
-        if !recorder.is_loaded(active.hash) {
-            query::load_module(&*self.state, &recorder, active.hash)?;
+        let modules = recorder.modules();
+        if !modules.is_loaded(active.hash) {
+            query::load_module(&*self.state, &modules, active.hash)?;
         }
         let base = Arc::clone(&self.state) as Arc<dyn StateView>;
         let mut context = match access {
             Access::Nothing => CallContext::default(),
             access => CallContext::new(base, access, limits.clone()),
         };
-        let mut instance = recorder.instantiate(active.hash, limits)?;
+        let mut instance = modules.instantiate(active.hash, limits)?;
         instance.call(export, input, fuel, &mut context)?;
         Ok(recorder.take())
     }
@@ -385,7 +386,7 @@ impl SimMachine {
         let run = |state: Arc<InMemoryState>, library, mode| -> Result<AppliedOperation, Problem> {
             let base = state as Arc<dyn StateView>;
             let recorder = Recorder::new(library, mode);
-            let applied = apply_skipping(&base, &recorder, index, &bytes, skips, None)?;
+            let applied = apply_skipping(&base, &recorder.modules(), index, &bytes, skips, None)?;
             let calls = recorder.take();
             Ok(AppliedOperation { applied, calls })
         };

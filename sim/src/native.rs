@@ -83,7 +83,7 @@ impl Instance for NativeInstance {
                 Err(Trap::Panicked)
             }
             Err(CallAborted::ByHost(reason)) => {
-                match reason.downcast::<CallError>().map(|it| *it) {
+                match reason.downcast::<CallError>().map(|error| *error) {
                     Ok(CallError::Trap(trap)) => Err(trap),
                     Ok(CallError::Fault(fault)) => return Err(fault),
                     Err(_) => return Err(Fault::new("another host aborted the call")),
@@ -186,7 +186,8 @@ impl Host for ContextHost<'_> {
             quorate_guest::Order::Descending => Order::Descending,
         };
         let limit = limit.min(SCAN_KEYS_MAX) as usize;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let mut visit = |key: &[u8], value: &Value| {
             if entries.len() == limit {
                 return Visit::Stop;

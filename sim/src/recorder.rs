@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::context::{CallContext, Effect};
 use quorate_core::module::{
-    CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
-    ModuleReturn, Modules, Trap,
+    CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap,
+    WithInstances,
 };
 use quorate_core::module_input::HEADER_BYTES;
 use quorate_core::state::{Fault, Value};
@@ -63,28 +63,9 @@ impl Recorder {
         Self { library, mode, calls: Calls::default() }
     }
 
-    /// Returns and removes the calls recorded so far, in order.
-    pub(crate) fn take(&self) -> Vec<RecordedCall> {
-        std::mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-impl Modules for Recorder {
-    fn load(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        self.library.load(hash, code, limits)
-    }
-
-    fn is_loaded(&self, hash: ModuleHash) -> bool {
-        self.library.is_loaded(hash)
-    }
-
-    fn level_max(&self) -> u32 {
-        self.library.level_max()
+    /// Returns the modules of the library, with instances that report their calls to this recorder.
+    pub(crate) fn modules(&self) -> impl Modules {
+        WithInstances::new(&*self.library, move |hash, limits| self.instantiate(hash, limits))
     }
 
     fn instantiate(
@@ -92,10 +73,13 @@ impl Modules for Recorder {
         hash: ModuleHash,
         limits: &ModuleLimits,
     ) -> Result<Box<dyn Instance>, Fault> {
-        Ok(Box::new(RecordingInstance {
-            instance: self.library.instantiate(hash, limits)?,
-            recorder: self.clone(),
-        }))
+        let instance = self.library.instantiate(hash, limits)?;
+        Ok(Box::new(RecordingInstance { instance, recorder: self.clone() }))
+    }
+
+    /// Returns and removes the calls recorded so far, in order.
+    pub(crate) fn take(&self) -> Vec<RecordedCall> {
+        std::mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -122,10 +106,11 @@ impl Instance for RecordingInstance {
             ran = self.instance.call(export, input, fuel, context)?;
         }
         let has_header = !matches!(export, Export::PayloadFromJson | Export::PayloadToJson);
+        // The last 8 bytes of the header are flags, and the tag is before them.
+        let tag = if has_header { input.get(HEADER_BYTES - 9).copied() } else { None };
         let call = RecordedCall {
             export,
-            // The last 8 bytes of the header are flags, and the tag is before them.
-            tag: input.get(HEADER_BYTES - 9).filter(|_| has_header).copied(),
+            tag,
             outcome: ran.outcome.clone(),
             fuel: ran.fuel,
             writes: context.writes().map(|(key, value)| (key.to_vec(), value.cloned())).collect(),

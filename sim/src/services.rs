@@ -1,28 +1,31 @@
-//! Several services and their partitions in one simulation.
+//! Simulates several services, each with one or more partitions, and the messages between them.
+//!
+//! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in
+//! `relays.rs`. This file has the API for tests, including what operators can do with a stopped pair.
 
+mod clusters;
 mod relays;
 
 use std::any::Any;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use quorate_guest::__private::PARTITIONS_MAX;
-use quorate_guest::__private::protocol::{Command, GiveUp, OutboxStatus, Query};
+use quorate_guest::__private::protocol::{Command, GiveUp};
 use quorate_guest::__private::relay::{PairId, Request};
 use quorate_guest::{Caller, Module, Peer, Place, TypedCall, partition_of};
-use serde::de::DeserializeOwned;
 
+use self::clusters::Clusters;
 pub use self::relays::Faults;
 use self::relays::Relays;
 use crate::failure::Failure;
-use crate::machine::SimMachine;
 use crate::sim::{Sim, expect_sound};
 
 thread_local! {
-    /// The partition that [`Services::add`] is starting. The installation gives it to `init`, as a deployment does.
+    /// The place of the partition that [`Services::add`] is starting. The test's own closure starts the
+    /// `Sim`, so the place cannot be an argument. The installation reads it here.
     pub(crate) static STARTING: Cell<Option<Place>> = const { Cell::new(None) };
 }
 
@@ -98,7 +101,7 @@ pub struct ServiceCaller<'a, M> {
     service: &'a Service<M>,
 }
 
-/// A pair of partitions whose messages do not go on.
+/// A sending and a receiving partition whose messages are stuck.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoppedPair {
@@ -151,16 +154,16 @@ impl Services {
         assert!(self.clusters.count_of(name) == 0, "there is a service {name} already");
         let service = Service { name: name.to_owned(), count: partitions, module: PhantomData };
         for place in (1..=partitions).map(|partition| service.place(partition)) {
-            STARTING.set((partitions > 1).then(|| place.clone()));
+            // A service with one partition is a plain cluster, without a place.
+            let is_partitioned = partitions > 1;
+            STARTING.set(if is_partitioned { Some(place.clone()) } else { None });
             let mut sim = start();
-            // A simulation that starts from a snapshot installs nothing, and gets its place by the command.
             STARTING.take();
             sim.machine().reseed(self.relays.random());
-            self.clusters.0.insert(place.clone(), Box::new(sim));
+            self.clusters.insert(place.clone(), sim);
+            // A simulation that starts from a snapshot installs nothing, so it needs this command.
             let request = Request::command(&place, &Command::Place(place.clone()));
-            if partitions > 1
-                && let Err(failure) = self.clusters.send(&request)
-            {
+            if is_partitioned && let Err(failure) = self.clusters.send(&request) {
                 panic!("the module cannot become {place}. Does it have a key? {failure}");
             }
         }
@@ -194,10 +197,8 @@ impl Services {
         mut upgrade: impl FnMut(Sim<M>) -> Sim<N>,
     ) -> Service<N> {
         for place in (1..=service.count).map(|partition| service.place(partition)) {
-            let cluster = self.clusters.0.remove(&place);
-            let sim = cluster.and_then(|it| (it as Box<dyn Any>).downcast().ok());
-            let sim = upgrade(*sim.expect("the service belongs to this simulation"));
-            self.clusters.0.insert(place, Box::new(sim));
+            let sim = self.clusters.remove(&place).expect("the service belongs to this simulation");
+            self.clusters.insert(place, upgrade(sim));
         }
         Service { name: service.name, count: service.count, module: PhantomData }
     }
@@ -205,8 +206,8 @@ impl Services {
     /// Advances the time of all partitions, as [`Sim::advance`] does.
     #[track_caller]
     pub fn advance(&mut self, duration: Duration) {
-        for cluster in self.clusters.0.values_mut() {
-            expect_sound(cluster.machine().advance(duration));
+        for machine in self.clusters.machines() {
+            expect_sound(machine.advance(duration));
         }
     }
 
@@ -217,7 +218,9 @@ impl Services {
 
     /// Lets two relays send this many requests, in a random order and with [`Faults`]. A batch needs three requests.
     pub fn run(&mut self, requests: u32) {
-        (0..requests).for_each(|_| self.relays.step(&mut self.clusters));
+        for _ in 0..requests {
+            self.relays.step(&mut self.clusters);
+        }
     }
 
     /// Carries all messages and refusals without faults, including those that they cause.
@@ -230,12 +233,16 @@ impl Services {
     #[track_caller]
     pub fn deliver(&mut self) -> Result<(), Box<StoppedPair>> {
         self.relays.finish(&mut self.clusters);
-        self.stopped().into_iter().next().map_or(Ok(()), |pair| Err(Box::new(pair)))
+        match self.stopped().into_iter().next() {
+            Some(pair) => Err(Box::new(pair)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the number of messages that their senders still keep.
     pub fn waiting(&mut self) -> u64 {
-        self.clusters.outboxes().values().flat_map(|it| &it.pairs).map(|pair| pair.waiting).sum()
+        let outboxes = self.clusters.outboxes();
+        outboxes.values().flat_map(|status| &status.pairs).map(|pair| pair.waiting).sum()
     }
 
     /// Returns all stopped pairs.
@@ -244,14 +251,9 @@ impl Services {
         for (from, status) in self.clusters.outboxes() {
             for pair in status.pairs {
                 let PairId { from, to } = PairId::new(&from, &pair);
-                let (next, waiting) = (pair.done.number + 1, pair.waiting);
-                stopped.extend(pair.stopped.map(|reason| StoppedPair {
-                    from,
-                    to,
-                    next,
-                    waiting,
-                    reason,
-                }));
+                let Some(reason) = pair.stopped else { continue };
+                let next = pair.done.number + 1;
+                stopped.push(StoppedPair { from, to, next, waiting: pair.waiting, reason });
             }
         }
         stopped
@@ -273,7 +275,7 @@ impl Services {
         self.operate(pair, &Command::Return(first_of(pair)))
     }
 
-    /// Lets a pair go on after a restore, as an operator does with `quorate.resume`.
+    /// Lets a pair continue after a restore, as an operator does with `quorate.resume`.
     ///
     /// # Errors
     /// If no restore has stopped the pair.
@@ -296,7 +298,7 @@ impl Services {
         Backup { place, snapshot }
     }
 
-    /// Takes a partition back to its backup. Time does not go back, and the other partitions stay as they are.
+    /// Restores a partition from its backup. Time does not go back, and the other partitions stay as they are.
     ///
     /// # Panics
     /// If the backup belongs to another simulation.
@@ -341,63 +343,5 @@ impl<M: Module> Caller<M> for ServiceCaller<'_, M> {
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
         self.partition(&call).send_query(call)
-    }
-}
-
-/// A [`Sim`] of any module.
-trait Cluster: Any + fmt::Debug {
-    fn machine(&mut self) -> &mut SimMachine;
-}
-
-impl<M: 'static> Cluster for Sim<M> {
-    fn machine(&mut self) -> &mut SimMachine {
-        Sim::machine(self)
-    }
-}
-
-/// The partitions of all services.
-#[derive(Debug, Default)]
-struct Clusters(BTreeMap<Place, Box<dyn Cluster>>);
-
-impl Clusters {
-    #[track_caller]
-    fn get(&mut self, place: &Place) -> &mut dyn Cluster {
-        let Some(cluster) = self.0.get_mut(place) else { panic!("there is no {place}") };
-        &mut **cluster
-    }
-
-    /// Returns 0 for an unknown service.
-    fn count_of(&self, service: &str) -> u32 {
-        self.0.keys().find(|place| place.service == service).map_or(0, |place| place.count)
-    }
-
-    fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
-        let machine = self.get(&request.to).machine();
-        expect_sound(if request.is_query {
-            machine.query(None, &request.payload)
-        } else {
-            machine.command_without_session(&request.payload)
-        })
-    }
-
-    /// Returns `None` if the module has no messages.
-    fn ask<T: DeserializeOwned>(&mut self, place: &Place, query: &Query) -> Option<T> {
-        match self.send(&Request::query(place, query)) {
-            Ok(answer) => serde_json::from_slice(&answer).ok(),
-            Err(Failure::Error(_)) => None,
-            Err(failure) => panic!("{place} cannot answer {query:?}: {failure}"),
-        }
-    }
-
-    fn ask_all<T: DeserializeOwned>(&mut self, query: &Query) -> BTreeMap<Place, T> {
-        let places: Vec<_> = self.0.keys().cloned().collect();
-        places
-            .into_iter()
-            .filter_map(|it| self.ask(&it, query).map(|answer| (it, answer)))
-            .collect()
-    }
-
-    fn outboxes(&mut self) -> BTreeMap<Place, OutboxStatus> {
-        self.ask_all(&Query::Outbox(()))
     }
 }

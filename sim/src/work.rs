@@ -1,12 +1,13 @@
-//! A worker for typed jobs.
+//! Lets a test act as the worker for typed jobs. It opens a worker's session, runs the test's handler
+//! for each job that arrives, and sends the same reports as a real worker.
 
-use quorate_guest::__private::WORK_ON;
-use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
+use quorate_guest::__private::{JobReports, WORK_ON};
+use quorate_guest::{JobAttempt, JobError, Payload, SessionId, TypedJobs};
 
 use crate::failure::Failure;
 use crate::sim::Sim;
 
-/// `#[job_done]` may submit further jobs.
+/// `#[job_done]` may submit further jobs. After this many, the test is assumed to be in a loop.
 const JOBS_MAX: usize = 10_000;
 
 impl<M> Sim<M> {
@@ -25,30 +26,47 @@ impl<M> Sim<M> {
     ) -> Result<usize, Failure> {
         let (name, worker) = jobs.__names();
         let mut capabilities = vec![(WORK_ON, name)];
-        capabilities.extend(worker.map(|client| ("quorate.client", client)));
+        if let Some(client) = worker {
+            capabilities.push(("quorate.client", client));
+        }
         let session = self.try_session(&capabilities)?;
-        let (mut count, mut failure) = (0, None);
-        while failure.is_none()
+
+        let mut count = 0;
+        let mut reported: Result<(), Failure> = Ok(());
+        while reported.is_ok()
             && let Some(request) = self.requests_bytes(session).into_iter().next()
         {
             self.acknowledge(session, request.id)?;
-            let Some((job, payload)) = jobs.__attempt(&request.payload) else { continue };
+            let Some((attempt, payload)) = jobs.__attempt(&request.payload) else { continue };
             count += 1;
             assert!(count <= JOBS_MAX, "the jobs do not end");
-            let mut reports =
-                jobs.__reports(job.id, payload.and_then(|it| handler(it, job.clone())));
-            while let Err(refusal) = self.call_bytes(session, &reports.command()) {
-                let has_more = match &refusal {
-                    Failure::Error(error) => reports.refused(&error.message()),
-                    other => reports.refused(&other.to_string()),
-                };
-                failure.get_or_insert(refusal);
-                if !has_more {
-                    break;
-                }
-            }
+            let job = attempt.id;
+            let result = payload.and_then(|payload| handler(payload, attempt));
+            reported = self.send_reports(session, jobs.__reports(job, result));
         }
         self.close(session);
-        failure.map_or(Ok(count), Err)
+        reported?;
+        Ok(count)
+    }
+
+    /// Sends reports until the module accepts one, or none is left. Returns the first refusal, even if
+    /// a later report was accepted.
+    #[track_caller]
+    fn send_reports(&mut self, session: SessionId, mut reports: JobReports) -> Result<(), Failure> {
+        let mut first_refusal = None;
+        while let Err(refusal) = self.call_bytes(session, &reports.command()) {
+            let has_more = match &refusal {
+                Failure::Error(error) => reports.refused(&error.message()),
+                other => reports.refused(&other.to_string()),
+            };
+            first_refusal.get_or_insert(refusal);
+            if !has_more {
+                break;
+            }
+        }
+        match first_refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
+        }
     }
 }

@@ -1,4 +1,8 @@
-//! `quorate access` on real processes.
+//! Tests `quorate access`, which adds, rotates and revokes clients and operators while a secure cluster runs.
+//!
+//! A node admits the clients in its file `clients`, and those in the replicated list that `quorate access` changes.
+//! A revocation overrides the file. Each test starts real processes with the identities `keys/admin`, `keys/viewer`
+//! and `keys/billing` (a client). The helpers name an identity by its path below the cluster's directory.
 
 mod recovery;
 
@@ -14,6 +18,12 @@ use tokio::time::timeout;
 
 use crate::live;
 
+/// The status of [`http_status`] for an admitted token: the request gets as far as its unknown path.
+const ADMITTED: u16 = 404;
+/// The status of [`http_status`] for a token that is unknown or revoked.
+const REFUSED: u16 = 401;
+
+/// Starts a secure cluster with the module `kv` and the HTTP API.
 async fn start(nodes: u16) -> Cluster {
     let settings = Settings { nodes, secure: true, http: true, ..Settings::default() };
     Cluster::start_with(settings).await.unwrap()
@@ -33,16 +43,19 @@ fn run_as(cluster: &Cluster, identity: &str, line: &str) -> Output {
     command(cluster, identity, line).output().unwrap()
 }
 
+/// Runs a command line as the operator `admin`.
 fn run(cluster: &Cluster, line: &str) -> Output {
     run_as(cluster, "keys/admin", line)
 }
 
+/// Checks that a command has succeeded, and returns its standard output.
 #[track_caller]
 fn succeeded(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Checks the exit code, and that standard error contains all `parts`.
 #[track_caller]
 fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -56,6 +69,7 @@ fn rows(cluster: &Cluster, identity: &str) -> Vec<String> {
     text.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
 }
 
+/// Returns a ZeroMQ transport with the CURVE key of an identity.
 fn transport(cluster: &Cluster, identity: &str) -> CurveTransport {
     CurveTransport::from_folder(cluster.folder().join(identity)).unwrap()
 }
@@ -65,12 +79,14 @@ fn client(cluster: &Cluster, identity: &str) -> ClientBuilder {
     client.connect_timeout(DEADLINE)
 }
 
+/// Returns the HTTP header line with the token of an identity.
 fn authorization(cluster: &Cluster, identity: &str) -> String {
     let token = fs::read_to_string(cluster.folder().join(identity).join("token")).unwrap();
     format!("Authorization: Bearer {}\r\n", token.trim())
 }
 
-/// Returns the HTTP status for a token. The path needs neither a leader nor a module.
+/// Returns the HTTP status for a token, or `None` if the node does not answer. The path does not exist, so the
+/// request needs neither a leader nor a module.
 async fn http_status(cluster: &Cluster, node: NodeId, authorization: &str) -> Option<u16> {
     cluster.post(node, "/v1/nothing", authorization, "").await.ok().map(|(status, _)| status)
 }
@@ -79,7 +95,7 @@ async fn http_status(cluster: &Cluster, node: NodeId, authorization: &str) -> Op
 async fn assert_admitted(cluster: &Cluster, nodes: &[NodeId], identity: &str, expected: bool) {
     for node in nodes {
         let status = http_status(cluster, *node, &authorization(cluster, identity)).await;
-        assert_eq!(status, Some(if expected { 404 } else { 401 }), "{identity} at {node}");
+        assert_eq!(status, Some(if expected { ADMITTED } else { REFUSED }), "{identity} at {node}");
         let connected = transport(cluster, identity).connect(cluster.endpoint(*node)).await;
         assert_eq!(connected.is_ok(), expected, "{identity} at {node}");
     }
@@ -89,14 +105,20 @@ async fn assert_admitted(cluster: &Cluster, nodes: &[NodeId], identity: &str, ex
 async fn revocation_ends_connections_and_streams_on_all_nodes() {
     let cluster = start(3).await;
     let nodes = cluster.ids();
+
+    // A new client works on all nodes at once.
     let added = succeeded(run(&cluster, "access add shop --out shop"));
     assert!(added.ends_with("admitted on nodes 1, 2 and 3\n"), "{added}");
     assert_admitted(&cluster, &nodes, "shop", true).await;
     let shop = client(&cluster, "shop").connect().await.unwrap();
     shop.call_bytes(kv::set("a", "1")).await.unwrap();
 
-    let (key, mut sockets, mut streams) = (r#"{"key":"a"}"#, Vec::new(), Vec::new());
-    let [of_shop, of_billing] = ["shop", "keys/billing"].map(|it| authorization(&cluster, it));
+    // It opens a socket and two HTTP streams at each node. Another client opens a stream too.
+    let key = r#"{"key":"a"}"#;
+    let mut sockets = Vec::new();
+    let mut streams = Vec::new();
+    let [of_shop, of_billing] =
+        ["shop", "keys/billing"].map(|identity| authorization(&cluster, identity));
     for node in &nodes {
         sockets.push(transport(&cluster, "shop").connect(cluster.endpoint(*node)).await.unwrap());
         for path in ["/v1/live/get", "/v1/stream/watch"] {
@@ -106,6 +128,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     assert!(streams.iter().all(|stream| stream.status == 200), "{streams:?}");
     let mut bystander = live::open(&cluster, nodes[0], "/v1/live/get", &of_billing, key).await;
 
+    // The revocation closes them all. Only the other client sees a value that is written afterwards.
     assert_eq!(succeeded(run(&cluster, "access revoke shop")), "revoked on nodes 1, 2 and 3\n");
     let secret = r#"{"key":"a","value":"secret"}"#;
     let (status, _) = cluster.post(nodes[0], "/v1/call/set", &of_billing, secret).await.unwrap();
@@ -120,7 +143,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     }
     while !bystander.next().await.unwrap().data.to_string().contains("secret") {}
 
-    // The name stays out, and so does the key.
+    // The name can be used again only with `--reuse-name`, and the revoked key never.
     assert_fails(&run(&cluster, "access add shop --out shop-2"), 1, &["--reuse-name"]);
     assert!(!cluster.folder().join("shop-2").exists());
     assert_fails(&run(&cluster, "access add shop --out shop --reuse-name"), 1, &["was revoked"]);
@@ -142,6 +165,8 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     let before = status().await;
     let old = client(&cluster, "keys/billing").connect().await.unwrap();
     let (session, secret) = old.session().unwrap();
+
+    // Mistakes are refused: there is no old key yet, billing is not an operator, and its directory is taken.
     assert_fails(&run(&cluster, "access revoke billing --old-key"), 1, &["only one key"]);
     assert_fails(
         &run(&cluster, "access rotate billing --ca keys --out new"),
@@ -153,6 +178,8 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
         1,
         &["identity-exists"],
     );
+
+    // A rotation adds a second key, and can be repeated. The old key still works.
     for _ in 0..2 {
         succeeded(run(&cluster, "access rotate billing --out new"));
     }
@@ -161,6 +188,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     assert_eq!(rows(&cluster, "keys/viewer")[1..3], listed);
     old.call_bytes(kv::set("a", "1")).await.unwrap();
 
+    // After the old key is revoked, the new one resumes the session.
     succeeded(run(&cluster, "access revoke billing --old-key"));
     let again = run(&cluster, "access revoke billing --old-key");
     assert!(String::from_utf8_lossy(&again.stderr).contains("nothing was revoked now"));
@@ -168,6 +196,8 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     assert_admitted(&cluster, &nodes, "keys/billing", false).await;
     let new = client(&cluster, "new").resume(session, secret).connect().await.unwrap();
     assert_eq!(new.session(), Some((session, secret)));
+
+    // The list has had two changes, and the file none.
     let after = status().await;
     assert_eq!((&before["access-version"], &after["access-version"]), (&json!("0"), &json!("2")));
     assert_eq!(before["clients-hash"], after["clients-hash"]);
@@ -184,6 +214,8 @@ async fn certificate_of_an_operator_ends_with_its_key() {
         let output = run_as(&cluster, identity, "limits show");
         assert_fails(&output, 1, &["not-allowed", "is not in the list of clients and operators"]);
     };
+
+    // The last administrator cannot be revoked, and viewers cannot revoke anybody. Add two more operators.
     assert_fails(&run(&cluster, "access revoke admin"), 1, &["could no longer change the cluster"]);
     assert_fails(&run_as(&cluster, "keys/viewer", "access revoke billing"), 1, &["not-allowed"]);
     assert_fails(&run(&cluster, "access add alice --ca keys"), 2, &["--operator"]);
@@ -192,6 +224,7 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     succeeded(run(&cluster, "identity renew keys"));
     assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
 
+    // An operator must use the new key to revoke the old one. That also ends the old certificate.
     assert_fails(&run(&cluster, "access rotate alice --out alice-2"), 2, &["--ca"]);
     succeeded(run_as(&cluster, "keys/alice", "access rotate alice --ca keys --out alice-2"));
     let revoke = "access revoke alice --old-key";
@@ -199,6 +232,7 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     succeeded(run_as(&cluster, "alice-2", revoke));
     assert_certificate_refused("keys/alice");
 
+    // A revoked operator's certificate stays invalid when a client reuses the name.
     succeeded(run_as(&cluster, "alice-2", "access revoke admin"));
     succeeded(run_as(&cluster, "alice-2", "access add admin --out admin-2 --reuse-name"));
     assert_certificate_refused("keys/admin");
@@ -216,6 +250,8 @@ async fn certificate_of_an_operator_ends_with_its_key() {
 async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
     let cluster = start(1).await;
     let keys = cluster.folder().join("keys");
+
+    // Generate two identities for alice with `quorate identity`, whose certificates do not name a CURVE key.
     let mut lines = String::new();
     for folder in ["old", "new"] {
         succeeded(run(&cluster, "identity operator keys alice"));
@@ -225,6 +261,8 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
         fs::rename(keys.join("alice"), cluster.folder().join(folder)).unwrap();
     }
     fs::write(cluster.folder().join("lines"), lines).unwrap();
+
+    // The import makes the first line her old key. With `--via`, only the certificate is checked.
     succeeded(run(&cluster, "access import lines"));
     let list = format!("access list --via {}", cluster.admin_address(NodeId(1)));
     succeeded(run_as(&cluster, "old", &list));
@@ -235,6 +273,8 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_who_race_lose_no_change_and_no_key() {
     let cluster = start(1).await;
+
+    // Run six commands at once: four add different clients, and two add the same name.
     let names = ["a", "b", "c", "d"].map(|name| format!("access add {name} --out {name}"));
     let twins = ["one", "other"].map(|out| format!("access add twin --out {out}"));
     let spawn = |line: &String| {
@@ -242,14 +282,23 @@ async fn operators_who_race_lose_no_change_and_no_key() {
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let running: Vec<_> = names.iter().chain(&twins).map(spawn).collect();
-    let outputs: Vec<_> = running.into_iter().map(|it| it.wait_with_output().unwrap()).collect();
+    let outputs: Vec<_> =
+        running.into_iter().map(|child| child.wait_with_output().unwrap()).collect();
+
+    // All four clients are admitted, and exactly one of the twins.
     for (name, output) in ["a", "b", "c", "d"].into_iter().zip(&outputs) {
         assert!(output.status.success(), "{output:?}");
         assert_admitted(&cluster, &cluster.ids(), name, true).await;
     }
-    let (winner, loser) = if outputs[4].status.success() { ("one", 5) } else { ("other", 4) };
-    assert_fails(&outputs[loser], 1, &["admits twin already"]);
+    let twin_outputs = &outputs[names.len()..];
+    let (winner, loser_output) = if twin_outputs[0].status.success() {
+        ("one", &twin_outputs[1])
+    } else {
+        ("other", &twin_outputs[0])
+    };
+    assert_fails(loser_output, 1, &["admits twin already"]);
     assert_admitted(&cluster, &cluster.ids(), winner, true).await;
+
     // The directory of one client is not taken for another one.
     assert_fails(&run(&cluster, "access add e --out a"), 1, &["identity-exists"]);
     assert_admitted(&cluster, &cluster.ids(), "a", true).await;
@@ -259,6 +308,8 @@ async fn operators_who_race_lose_no_change_and_no_key() {
 async fn interrupted_command_goes_on_with_its_key() {
     let cluster = start(1).await;
     let key_file = cluster.folder().join("shop/curve.key");
+
+    // Kill the command as soon as it has written the key.
     let mut add = command(&cluster, "keys/admin", "access add shop --out shop");
     let mut running = add.stdout(Stdio::null()).spawn().unwrap();
     let written = async {
@@ -269,6 +320,8 @@ async fn interrupted_command_goes_on_with_its_key() {
     timeout(DEADLINE, written).await.unwrap();
     running.kill().unwrap();
     running.wait().unwrap();
+
+    // The second run admits that key, and does not generate another.
     let key = fs::read_to_string(&key_file).unwrap();
     succeeded(run(&cluster, "access add shop --out shop"));
     assert_eq!(fs::read_to_string(&key_file).unwrap(), key);
@@ -279,6 +332,8 @@ async fn interrupted_command_goes_on_with_its_key() {
 async fn imported_clients_no_longer_need_the_file() {
     let mut cluster = start(1).await;
     let node = cluster.ids()[0];
+
+    // The import skips a revoked name, can be repeated, and refuses a malformed file.
     succeeded(run(&cluster, "access revoke viewer"));
     for _ in 0..2 {
         let imported = succeeded(run(&cluster, "access import keys/clients"));
@@ -286,6 +341,8 @@ async fn imported_clients_no_longer_need_the_file() {
     }
     fs::write(cluster.folder().join("wrong"), "# header\nshop key\n").unwrap();
     assert_fails(&run(&cluster, "access import wrong"), 2, &["wrong: line 2: 2 words"]);
+
+    // With an empty file, the node still admits the imported clients.
     cluster.stop_node(node).await.unwrap();
     fs::write(cluster.keys().join("node-1/clients"), "# nobody\n").unwrap();
     cluster.restart_node(node).unwrap();

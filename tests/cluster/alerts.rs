@@ -1,4 +1,4 @@
-//! The alert rules of packaging/, with made-up series and with a real Prometheus.
+//! Tests the alert rules in packaging/, with made-up series and with a real Prometheus that scrapes real nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,6 +17,7 @@ use crate::recovery::full_disk::SmallDisk;
 
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/prometheus/alerts.yml");
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/probe.wasm");
+/// A node with the failpoint `panic:the-poison` crashes when it applies a command that contains this text.
 const POISON: &str = "the-poison";
 
 #[test]
@@ -39,6 +40,7 @@ fn rules_pass_their_tests() {
     succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));
 }
 
+/// A running Prometheus with the alert rules. It scrapes every second.
 pub(crate) struct Prometheus {
     _process: Process,
     pub(crate) url: String,
@@ -95,6 +97,7 @@ impl Prometheus {
     }
 }
 
+/// Returns the Prometheus job that scrapes all nodes of a cluster.
 pub(crate) fn job(name: &str, cluster: &Cluster) -> Value {
     let targets: Vec<_> = cluster.ids().into_iter().map(|id| cluster.admin_address(id)).collect();
     json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
@@ -119,7 +122,10 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
         Cluster::start_with(tiny(1)),
     );
     let (mut cluster, single, mut other) = (cluster.unwrap(), single.unwrap(), other.unwrap());
-    let (mut secure, viewer) = (job("quorate-single", &single), single.keys().join("viewer"));
+
+    // Prometheus scrapes the secure node with the certificate of a viewer.
+    let viewer = single.keys().join("viewer");
+    let mut secure = job("quorate-single", &single);
     secure["scheme"] = "https".into();
     secure["tls_config"] = json!({
         "ca_file": viewer.join("ca.crt"),
@@ -129,7 +135,7 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
     });
     let prometheus = Prometheus::start(&[job("quorate", &cluster), secure]);
     let healthy = async || prometheus.query("quorate_server_has_leader == 1", "instance").await;
-    wait_for("all nodes are scraped", async || healthy().await.filter(|it| it.len() == 4))
+    wait_for("all nodes are scraped", async || healthy().await.filter(|nodes| nodes.len() == 4))
         .await
         .unwrap();
     tokio::join!(
@@ -138,6 +144,8 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
     );
 }
 
+/// Causes the alerts about a cluster, one after another. `other` is a foreign cluster that takes a member's
+/// address.
 async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &mut Cluster) {
     let [first, second, third] = [1, 2, 3].map(NodeId);
     let address = cluster.raft_address(third).to_string();
@@ -196,6 +204,7 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
     prometheus.wait("quorate", &["NodeDown"]).await;
 }
 
+/// Causes the alerts about a single node: its module, its disk and its identity.
 async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk) {
     let leave_free = |name: &str, mebibytes: u64| {
         let file = fs::File::create(disk.path().join(name)).unwrap();

@@ -1,4 +1,6 @@
-//! Uses the pages of `quorate console` in Chromium, and checks its scripts.
+//! Tests the web pages of `quorate console` in Chromium, and checks the types of its scripts.
+//!
+//! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,8 @@ fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// Gives the console three services: `orders`, a new cluster without encryption, and one whose identity is missing.
+/// Gives the console three services: the secure cluster `orders`, a new cluster without encryption, and one whose
+/// identity is missing. Returns the new cluster.
 async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
     let billing = Cluster::start(1).await.unwrap();
     let text = format!(
@@ -31,16 +34,19 @@ async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
     billing
 }
 
-/// Runs a scenario of `browser.js`. The script prints a line for each thing that it wants done to the
-/// cluster, and waits for a line in return.
+/// Runs a scenario of `browser.js` against a cluster with one of the prebuilt modules.
+///
+/// To change the cluster, the script prints a request such as `["kill","2"]`, and waits for a line in return.
 async fn run_in_browser(scenario: &str, module: &str) {
     let environment = Environment::browser();
     let module = in_repository(&format!("modules/prebuilt/{module}.wasm")).display().to_string();
     let secure = matches!(scenario, "clients" | "services");
     let settings = Settings { module: module.clone(), secure, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
+
+    // Start the console. Its first line has its address.
     let mut command = cluster.quorate_command(&["console", "--port", "0"]);
-    let _other = if scenario == "services" {
+    let _second_cluster = if scenario == "services" {
         Some(add_services(&cluster, &mut command).await)
     } else {
         None
@@ -54,6 +60,7 @@ async fn run_in_browser(scenario: &str, module: &str) {
         "module": module,
     });
 
+    // Start the script, and carry out its requests until it ends.
     let mut command = environment.command();
     command.arg(in_repository("tests/cluster/console/browser.js"));
     command.args([scenario, &setting.to_string()]).stdin(Stdio::piped());

@@ -1,4 +1,4 @@
-//! Runs the code of the fuzz targets on the inputs in `tools/fuzz/corpus`.
+//! Runs the checks of the fuzz targets on the saved inputs in `tools/fuzz/corpus`, without a fuzzer.
 
 #[path = "../../tools/fuzz/decoder.rs"]
 mod decoder;
@@ -34,10 +34,11 @@ fn decoders_of_frames_messages_and_entries_pass_their_checks() {
 #[test]
 fn segments_that_decode_have_one_encoding() {
     replay("archive_segment", |body| {
+        // Try each prefix of the input, and the input with each single byte damaged.
         (0..=body.len()).for_each(|length| segment::segment(&body[..length]));
-        for at in 0..body.len() {
+        for offset in 0..body.len() {
             let mut changed = body.to_vec();
-            changed[at] ^= 0x81;
+            changed[offset] ^= 0x81;
             segment::segment(&changed);
         }
     });
@@ -46,7 +47,8 @@ fn segments_that_decode_have_one_encoding() {
 /// Also tries inputs with random changes. `QUORATE_CASES` sets their number for each line.
 #[test]
 fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
-    const PARTS: &[u8] = b"0123456789-+.eE\"\\u{}[],: \0\x01\x80\xff";
+    /// Bytes that have a meaning in JSON, and some that are invalid there.
+    const SPECIAL_BYTES: &[u8] = b"0123456789-+.eE\"\\u{}[],: \0\x01\x80\xff";
     let mut probe = probe();
     let mut random = ChaCha8Rng::seed_from_u64(number("QUORATE_SEED", 0));
     let mut below = |end: usize| random.next_u32() as usize % end;
@@ -56,11 +58,14 @@ fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
             check(&mut probe, input);
             for _ in 0..number("QUORATE_CASES", 3) {
                 let mut changed = input.to_vec();
+                // Each of one to three edits removes at most one byte, and inserts at most one.
                 for _ in 0..=below(3) {
-                    let at = below(changed.len() + 1);
-                    let part = [PARTS[below(PARTS.len())], input[below(input.len())]];
-                    changed
-                        .splice(at..changed.len().min(at + below(2)), part.get(below(3)).copied());
+                    let start = below(changed.len() + 1);
+                    let special_byte = SPECIAL_BYTES[below(SPECIAL_BYTES.len())];
+                    let byte_of_input = input[below(input.len())];
+                    let end = changed.len().min(start + below(2));
+                    let inserted = [Some(special_byte), Some(byte_of_input), None][below(3)];
+                    changed.splice(start..end, inserted);
                 }
                 println!("{target}: {}", hex::encode(&changed));
                 check(&mut probe, &changed);

@@ -1,4 +1,6 @@
-//! The dashboard of packaging/, whose queries run in a real Prometheus.
+//! Tests the Grafana dashboard in packaging/. Grafana does not run: the queries go directly to a real Prometheus.
+//!
+//! Several clusters can share a Prometheus, so each query must select its own with the variable `$cluster`.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -17,10 +19,13 @@ fn dashboard() -> Value {
     serde_json::from_str(include_str!("../../packaging/grafana/quorate.json")).unwrap()
 }
 
-/// Returns each query with the title of its panel.
+/// Returns the title of the panel and the query, for each query of the dashboard.
 fn queries() -> Vec<(String, String)> {
-    let (dashboard, mut queries) = (dashboard(), Vec::new());
-    for panel in dashboard["panels"].as_array().unwrap().iter().filter(|it| it["type"] != "row") {
+    let dashboard = dashboard();
+    let panels = dashboard["panels"].as_array().unwrap();
+    let mut queries = Vec::new();
+    // A row only groups other panels.
+    for panel in panels.iter().filter(|panel| panel["type"] != "row") {
         for target in panel["targets"].as_array().unwrap() {
             let text = |value: &Value| value.as_str().unwrap().to_owned();
             queries.push((text(&panel["title"]), text(&target["expr"])));
@@ -34,6 +39,7 @@ fn every_selector_of_the_dashboard_names_the_cluster() {
     let queries = queries();
     assert!(!queries.is_empty());
     for (title, query) in queries {
+        // A query must use the variable as often as it names a metric.
         let metrics = ["quorate_", "process_", "up{"].map(|name| query.matches(name).count());
         let selectors = query.matches(r#"$cluster""#).count();
         assert_eq!(metrics.iter().sum::<usize>(), selectors, "{title}: {query}");
@@ -53,6 +59,7 @@ fn values(prometheus: &Prometheus, query: &str, cluster: &str) -> Vec<f64> {
     values.filter(|value: &f64| value.is_finite()).collect()
 }
 
+/// Sends commands and queries that succeed and that fail, so that the panels have data.
 async fn add_load(cluster: &Cluster, round: u32) {
     let body = json!({ "key": "a", "value": round.to_string() }).to_string();
     call(cluster, 0, "/v1/call/set", &format!("round-{round}"), &body).await;
@@ -67,6 +74,7 @@ async fn add_load(cluster: &Cluster, round: u32) {
 #[tokio::test]
 #[ignore = "soak"]
 async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
+    // Prometheus scrapes two clusters and a backup of the first. The first also has a live query.
     let (cluster, other) = tokio::join!(
         Cluster::start_with(Settings { http: true, ..Settings::default() }),
         Cluster::start_with(tiny(1)),
@@ -89,7 +97,9 @@ async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
     let offered = async || prometheus.query(selector, "job").await.filter(|jobs| *jobs == clusters);
     wait_for("the variable offers both clusters", offered).await.unwrap();
 
-    let (mut without_data, mut round) = (queries(), 0);
+    // Under load, each query returns data sooner or later.
+    let mut without_data = queries();
+    let mut round = 0;
     let waited = wait_for("each query has data", async || {
         round += 1;
         add_load(&cluster, round).await;
@@ -99,6 +109,7 @@ async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
     let waited = waited.await;
     assert!(waited.is_ok(), "no data: {without_data:#?}");
 
+    // No query shows the data of another cluster: `quorate-c` does not exist.
     for (title, query) in queries() {
         assert!(values(&prometheus, &query, "quorate-c").is_empty(), "{title}: {query}");
         if title == "Healthy nodes" {

@@ -1,8 +1,9 @@
-//! Checks the table of contents of docs/, and the links and paths in all documents.
+//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Returns the root of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -37,7 +38,7 @@ fn links(text: &str) -> Vec<&str> {
 /// Returns the name by which a link refers to the heading in `line`.
 fn anchor(line: &str) -> Option<String> {
     let title = line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')?;
-    let kept = title.chars().filter(|it| it.is_alphanumeric() || " -_".contains(*it));
+    let kept = title.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
     Some(kept.collect::<String>().to_lowercase().replace(' ', "-"))
 }
 
@@ -73,13 +74,15 @@ fn links_lead_to_existing_files_and_headings() {
 fn only_the_table_of_releases_names_their_commits() {
     let table = fs::read_to_string(root().join("docs/reference/compatibility.md")).unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| 0.1."));
-    let commits: Vec<_> = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7)).collect();
-    let commits: Vec<_> = commits.iter().filter(|it| u32::from_str_radix(it, 16).is_ok()).collect();
+    // The first cell of code in a row starts with the commit's hash, if the release has one.
+    let cells = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7));
+    let commits: Vec<_> = cells.filter(|cell| u32::from_str_radix(cell, 16).is_ok()).collect();
     assert!(commits.len() >= 3, "{commits:?}");
     for (document, text) in manual() {
+        // Each hash appears once in the table's page, and nowhere else.
         let allowed = usize::from(document.ends_with("compatibility.md"));
         for commit in &commits {
-            assert_eq!(text.matches(**commit).count(), allowed, "{}: {commit}", document.display());
+            assert_eq!(text.matches(*commit).count(), allowed, "{}: {commit}", document.display());
         }
     }
 }
@@ -87,16 +90,16 @@ fn only_the_table_of_releases_names_their_commits() {
 #[test]
 fn named_source_files_exist() {
     for (document, text) in manual() {
-        // Other paths are relative, or belong to the crate of a user.
-        let words = text.split(|it: char| it.is_whitespace() || "`(),".contains(it));
+        let words = text.split(|letter: char| letter.is_whitespace() || "`(),".contains(letter));
         for path in words.filter(|word| word.contains("/src/") || word.contains("/tests/")) {
+            // A path that does not start with one of our directories is relative, or belongs to a user's crate.
             let is_ours = root().join(path.split('/').next().unwrap()).is_dir();
             assert!(!is_ours || root().join(path).exists(), "{} names {path}", document.display());
         }
     }
 }
 
-/// The page of commands has all help texts.
+/// This also covers the CLI's help, from which the page of commands is generated.
 #[test]
 fn manual_uses_the_usual_words() {
     let unusual = [" computer", " folder", "<folder>", " processor", "make the keys", "lock out"];

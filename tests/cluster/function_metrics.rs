@@ -1,4 +1,7 @@
-//! The metrics of each command and query of the module.
+//! Tests the metrics that count and time each command and query of the module, with real processes.
+//!
+//! A series has the kind of the call, the name of the function, and its outcome. Only names from the module's
+//! schema get a series. All others count as `(other)`, so that clients cannot create series.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,13 +17,15 @@ use crate::live::open;
 
 const CALLS: &str = "quorate_function_calls_total";
 
-/// Returns the sum of all nodes for each series of a metric, by the values of its labels.
+/// Returns each series of a metric, summed over all nodes. The key has the values of the labels, such as `command
+/// set success`.
 async fn totals(cluster: &Cluster, metric: &str) -> BTreeMap<String, f64> {
     let mut totals = BTreeMap::new();
     for node in cluster.ids() {
         let (_, text) = cluster.get(node, "/metrics").await.unwrap();
         for line in text.lines().filter_map(|line| line.strip_prefix(metric)) {
             let (labels, value) = line.rsplit_once(' ').unwrap();
+            // The values are the parts between quotation marks.
             let labels: Vec<_> = labels.split('"').skip(1).step_by(2).collect();
             *totals.entry(labels.join(" ")).or_default() += value.parse::<f64>().unwrap();
         }
@@ -28,12 +33,13 @@ async fn totals(cluster: &Cluster, metric: &str) -> BTreeMap<String, f64> {
     totals
 }
 
-/// Returns a line for each counter of calls that is not zero.
+/// Returns a line for each counter of calls that is not zero, such as `command set success 3`.
 pub(crate) async fn calls(cluster: &Cluster) -> Vec<String> {
     let counted = totals(cluster, CALLS).await.into_iter().filter(|(_, count)| *count > 0.0);
     counted.map(|(labels, count)| format!("{labels} {count}")).collect()
 }
 
+/// Sends an HTTP request, and returns its status.
 async fn post(cluster: &Cluster, node: NodeId, path: &str, body: &str) -> u16 {
     cluster.post(node, path, "", body).await.unwrap().0
 }
@@ -43,25 +49,30 @@ async fn binary_call_counts_once_whichever_way_it_comes_in() {
     let settings = Settings { http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let follower = cluster.follower().await.unwrap();
-    let (key, pair) = (r#"{"key":"a"}"#, r#"{"key":"a","value":"1"}"#);
+    let key = r#"{"key":"a"}"#;
+    let pair = r#"{"key":"a","value":"1"}"#;
 
+    // Over ZeroMQ: a command that succeeds, one that fails, one that names no function, and a query.
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(kv::set("a", "1")).await.unwrap();
     client.call_bytes(kv::set(&"long".repeat(100), "1")).await.unwrap_err();
     client.call_bytes(b"nonsense".to_vec()).await.unwrap_err();
     client.query_bytes(kv::get("a")).await.unwrap();
+
+    // Over HTTP: one command that is repeated at each node, single and batched calls, a stream, and a live query.
     for first in 0..3 {
         call(&cluster, first, "/v1/call/set", "the-same-key", pair).await;
     }
-    let gathered =
+    let batch =
         r#"[{"path":"/v1/call/delete","body":{"key":"b"}},{"path":"/v1/query/range","body":{}}]"#;
-    for (path, body) in
-        [("/v1/call/set", pair), ("/v1/calls", gathered), ("/v1/query/get?stale", key)]
+    for (path, body) in [("/v1/call/set", pair), ("/v1/calls", batch), ("/v1/query/get?stale", key)]
     {
         assert_eq!(post(&cluster, follower, path, body).await, 200, "{path}");
     }
     assert_eq!(open(&cluster, follower, "/v1/stream/watch", "", key).await.status, 200);
     open(&cluster, follower, "/v1/live/range", "", "{}").await.next().await.unwrap();
+
+    // Each call counts once in the whole cluster, although all nodes apply the commands.
     let expected = [
         "command (other) application-error 1",
         "command delete success 1",
@@ -76,6 +87,7 @@ async fn binary_call_counts_once_whichever_way_it_comes_in() {
     assert!(times["command set"] > 0.0 && times["query range"] > 0.0, "{times:?}");
     assert!(times["command unwatch"] <= 0.0, "{times:?}");
 
+    // A node that applies the log again after a crash does not count those commands.
     cluster.kill_node(follower).unwrap();
     cluster.restart_node(follower).unwrap();
     cluster.wait_until_ready(follower).await.unwrap();
@@ -90,17 +102,23 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
         fs::write(directory.path().join(name), code).unwrap();
         directory.path().join(name).display().to_string()
     };
-    let (module, next) = (write("1.wasm", public_till(100)), write("2.wasm", public_till(200)));
+    let module = write("1.wasm", public_till(100));
+    let next = write("2.wasm", public_till(200));
     let without_schema = write("3.wasm", till(true));
     let settings = Settings { nodes: 1, module, http: true, ..Settings::default() };
-    let (cluster, node) = (&Cluster::start_with(settings).await.unwrap(), NodeId(1));
+    let cluster = &Cluster::start_with(settings).await.unwrap();
+    let node = NodeId(1);
+
+    // Waits until the node has `count` series, and returns them.
     let series = async |count: usize| {
-        let probe = async || Some(totals(cluster, CALLS).await).filter(|it| it.len() == count);
+        let probe =
+            async || Some(totals(cluster, CALLS).await).filter(|found| found.len() == count);
         wait_for("the node has the series of its module", probe).await.unwrap()
     };
     // Three outcomes for five commands, five queries, and the rest of both kinds.
     let before = series(36).await;
 
+    // In the module till, `c` succeeds and `p` traps. Made-up names add no series.
     for name in ["c", "c", "p", "made-up-1", "made-up-2"] {
         post(cluster, node, &format!("/v1/call/{name}"), "").await;
         post(cluster, node, &format!("/v1/query/{name}"), "").await;
@@ -111,6 +129,7 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
     assert_eq!(calls(cluster).await, expected.concat());
     assert!(series(36).await.keys().eq(before.keys()));
 
+    // A dry run and a deployment leave the counts alone. A module without a schema has only `(other)`.
     let deploy = |arguments: &[&str]| {
         let mut command = cluster.quorate_command(&["--yes", "module", "deploy"]);
         succeeds(command.args(arguments));

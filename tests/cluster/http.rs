@@ -419,8 +419,9 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
     assert_eq!(post(&cluster, leader, "/v1/call/add", "", "5").await, (200, json!(5)));
     cluster.restart_node(follower).unwrap();
     let answer = async |path: &str, body: &str| {
-        let answer =
-            async || cluster.post(follower, path, "", body).await.ok().filter(|it| it.0 != 503);
+        let answer = async || {
+            cluster.post(follower, path, "", body).await.ok().filter(|(status, _)| *status != 503)
+        };
         wait_for("the node answers", answer).await.unwrap()
     };
     // The old module refuses the first two, and takes the third.
@@ -438,7 +439,10 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
 async fn follower_serves_ten_thousand_streams_beside_calls() {
     const STREAMS: usize = 10_000;
     let maximum = getrlimit(Resource::Nofile).maximum;
-    assert!(maximum.is_none_or(|it| it >= 18_000), "the hard limit of file descriptors is too low");
+    assert!(
+        maximum.is_none_or(|limit| limit >= 18_000),
+        "the hard limit of file descriptors is too low"
+    );
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     // In a debug build, a batch of streams delays heartbeats for longer than the usual timeout of tests.
     let election_timeout = [2, 4].map(std::time::Duration::from_secs);

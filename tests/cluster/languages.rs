@@ -1,4 +1,5 @@
-//! The counter in Zig and AssemblyScript. `sim` tests the one in C.
+//! Builds the example counter in Zig and in AssemblyScript, and compares it with the counter in Rust. The crate
+//! `sim` tests the counter in C.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,8 @@ fn results(module: &Path) -> Vec<String> {
     let result = |step: serde_json::Value| {
         let outcome = step["outcome"].as_str()?;
         let has_failed = outcome.starts_with("error") || outcome.starts_with("trap");
-        Some(if has_failed { "failure" } else { outcome }.to_owned())
+        let result = if has_failed { "failure" } else { outcome };
+        Some(result.to_owned())
     };
     steps.filter_map(result).collect()
 }

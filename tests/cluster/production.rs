@@ -1,4 +1,9 @@
-//! Installs the Debian package, and runs the commands of the pages in docs/run/.
+//! Installs the Debian package on simulated servers, and runs the commands of the pages in docs/run/ as an operator
+//! would.
+//!
+//! The servers are Linux namespaces with the addresses 10.0.0.1, 10.0.0.2 and so on (`quorate_tests::Servers`).
+//! Scripts in `production/` stand in for `ssh`, `scp` and `systemctl`. The tests need root, and are skipped without
+//! it.
 
 mod backup;
 mod kubernetes;
@@ -20,12 +25,13 @@ use super::network::{connect, write_until};
 
 /// Programs that the tests need, besides those of every Debian system.
 const TOOLS: [&str; 4] = ["dpkg-shlibdeps", "jq", "man", "systemd-analyze"];
+/// The versions of the two packages. The second one is for upgrades.
 const VERSIONS: [&str; 2] = [env!("CARGO_PKG_VERSION"), "0.2.0"];
 
-/// Servers, and the computer of their operator.
+/// Servers, and the machine of their operator.
 struct Site {
     servers: Servers,
-    /// Working folder of the operator, with two versions of the package. Both contain the same program.
+    /// The operator's working directory, with two versions of the package. Both contain the same program.
     folder: TempDir,
 }
 
@@ -42,7 +48,7 @@ quorate() {
 "#;
 
 impl Site {
-    /// Returns `None` if this computer cannot run the test.
+    /// Creates `count` servers, and builds the packages. Returns `None` if this machine cannot run the test.
     fn create(count: usize) -> Option<Self> {
         let is_missing = |tool: &&str| Command::new(*tool).arg("--version").output().is_err();
         if let Some(tool) = TOOLS.into_iter().find(is_missing) {
@@ -56,6 +62,8 @@ impl Site {
                 return None;
             }
         };
+
+        // Build the packages.
         let program = quorate_binary(Profile::current()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -72,6 +80,8 @@ impl Site {
             let name = format!("quorate_{version}_amd64.deb");
             fs::rename(package.trim_end(), folder.path().join(name)).unwrap();
         }
+
+        // Give the operator the CLI, `ssh` and `scp`, and each server `systemctl`.
         let programs = folder.path().join("bin");
         fs::create_dir(&programs).unwrap();
         symlink(program, programs.join("quorate")).unwrap();
@@ -90,7 +100,7 @@ impl Site {
         Some(site)
     }
 
-    /// Runs a script on the computer of the operator.
+    /// Runs a script on the machine of the operator.
     fn operate(&self, script: &str) {
         let mut command = self.servers.bash_outside(&format!("{REPEAT_STATUS}{script}"));
         let programs = self.folder.path().join("bin");
@@ -99,7 +109,7 @@ impl Site {
         self.run(command);
     }
 
-    /// Panics with all logs if the command fails.
+    /// Runs a command. If it fails, panics with the logs of all servers.
     fn run(&self, mut command: Command) {
         let output = command.output().unwrap();
         if !output.status.success() {
@@ -123,25 +133,31 @@ fn debian_package_keeps_configuration_and_data() {
     site.run(site.servers.bash(1, &script));
 }
 
-/// Returns the shell commands of a section, which also write its blocks with `file=NAME`. `exports` gets the
-/// commands that also apply to later sections.
+/// Returns a script with the shell commands of one section of a page in docs/. A code block with `file=NAME`
+/// becomes a command that writes this file.
+///
+/// Each section runs in a shell of its own. So the script starts with `exports`, and the section's variables and
+/// one-line functions are appended to `exports` for later sections.
 fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let page = fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once(&format!("\n## {title}\n")).unwrap();
     let section = section.split("\n## ").next().unwrap();
+    // Every second part between fences is a code block.
     let blocks = section.split("\n```").skip(1).step_by(2).filter_map(|block| {
         let (kind, text) = block.split_once('\n')?;
         match kind.split_once(" file=") {
             Some((_, file)) => Some(format!("cat > {file} <<'END'\n{text}\nEND")),
-            None => (kind == "sh").then(|| text.to_owned()),
+            None if kind == "sh" => Some(text.to_owned()),
+            None => None,
         }
     });
     let commands = blocks.collect::<Vec<_>>().join("\n");
     assert!(!commands.is_empty(), "{title} has no commands");
+
     let script = format!("{exports}{commands}");
-    for line in commands.lines().filter(|line| line.starts_with("export ") || line.contains("() {"))
-    {
+    let is_definition = |line: &&str| line.starts_with("export ") || line.contains("() {");
+    for line in commands.lines().filter(is_definition) {
         *exports += &format!("{line}\n");
     }
     script
@@ -154,6 +170,8 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let mut exports = format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
     run_section("run/production.md", "Start the cluster");
+
+    // A client writes during all other sections. None of its commands may fail.
     thread::scope(|scope| {
         let (running, stop) = channel();
         let site = &site;
@@ -163,12 +181,15 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         });
         run_section("run/backup.md", "Save a single snapshot");
         run_section("run/upgrade.md", "Upgrade the nodes");
+
+        // Cut off server 3, and replace its node. The address of a running node gets no token.
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("run/nodes.md", "Replace a node");
         site.operate(
             "(quorate cluster token --ca prod --address 10.0.0.1 --identity prod/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
         );
+
         for title in [
             "Add a client",
             "Add an operator",
@@ -190,12 +211,15 @@ fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_migration
     let Some(site) = Site::create(6) else { return };
     let variables = backup::variables() + "QUORATE_ARCHIVE=/var/lib/quorate-backup\n";
     fs::write(site.folder.path().join("backup.env"), variables).unwrap();
-    // The network of the servers reaches no registry.
+
+    // Create the project and install its packages here, because the servers' network reaches no registry.
     let new = "bin/quorate new bank --template ledger --language ts
         npm --prefix bank install; npm --prefix bank/web install";
     let mut create = Command::new("bash");
     create.args(["-ec", new]).current_dir(&site.folder);
     site.run(create);
+
+    // Run all sections of the page in one script, between the preparations and the checks of `bank.sh`.
     let titles = include_str!("../../docs/run/production.md").lines();
     let titles = titles.filter_map(|line| line.strip_prefix("## "));
     let steps: String = titles

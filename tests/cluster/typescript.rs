@@ -1,5 +1,7 @@
-//! Modules in TypeScript. A debug build compiles QuickJS for half a minute. So the ordinary tests run modules only in
-//! the simulator and in `quorate dev`, which share the compiled code.
+//! Tests of modules in TypeScript. This file runs the checks and tests that `guest-js/` itself contains.
+//!
+//! Such a module includes QuickJS, and a debug build needs half a minute to compile it. So the ordinary tests run
+//! modules only in the simulator and in `quorate dev`, which share the compiled code.
 
 mod changes;
 mod clusters;

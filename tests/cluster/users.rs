@@ -1,4 +1,7 @@
-//! Users with tokens of a provider, on real processes with identities.
+//! Tests users, who sign in with the token of a login provider, on secure clusters of real processes.
+//!
+//! `provider.rs` plays the provider. Most tests run the module till (`tests/src/till.rs`), whose functions are
+//! single letters: `c` counts, `w` returns the user, `f` refuses, and `p` traps.
 
 use std::cell::Cell;
 use std::fs;
@@ -22,6 +25,7 @@ use provider::{Key, Provider, base64, now, token};
 
 const NODE: NodeId = NodeId(1);
 
+/// Returns the settings of a secure cluster with the HTTP API, and with more tables of configuration.
 fn settings(nodes: u16, tables: String) -> Settings {
     Settings { nodes, secure: true, http: true, tables, ..Settings::default() }
 }
@@ -30,10 +34,12 @@ fn bearer(token: &str) -> String {
     format!("Authorization: Bearer {token}\r\n")
 }
 
+/// Returns the header line with the token of `billing`, which is a client and not a user.
 fn client(cluster: &Cluster) -> String {
     bearer(fs::read_to_string(cluster.keys().join("billing/token")).unwrap().trim())
 }
 
+/// Sends a POST request without a body. Returns the status, and the JSON of the response.
 async fn post(cluster: &Cluster, node: NodeId, path: &str, headers: &str) -> (u16, Value) {
     let (status, body) = cluster.post(node, path, headers, "").await.unwrap();
     (status, serde_json::from_str(&body).unwrap())
@@ -49,6 +55,7 @@ async fn request(cluster: &Cluster, method_and_path: &str, headers: &str) -> Str
     response
 }
 
+/// Returns whether a file at or below `path` contains `text`.
 fn any_file_has(path: &Path, text: &str) -> bool {
     if path.is_dir() {
         return fs::read_dir(path).unwrap().any(|file| any_file_has(&file.unwrap().path(), text));
@@ -60,19 +67,25 @@ fn any_file_has(path: &Path, text: &str) -> bool {
 
 #[tokio::test]
 async fn only_valid_tokens_of_the_provider_are_accepted() {
-    let (key, other, stranger) = (Key::ed25519("ed"), Key::p256("ec"), Key::ed25519("ed"));
+    let key = Key::ed25519("ed");
+    let other = Key::p256("ec");
+    // Has the id of `key`, but the provider does not publish it.
+    let stranger = Key::ed25519("ed");
     let provider = Provider::start(&[&key, &other]).await;
     // A node starts with an origin that never matches.
     let tables = provider.table() + "[http]\norigins = ['https://shop.example', '*']";
     let (cluster, _module) = start(settings(1, tables)).await;
     assert!(cluster.log(NODE).contains("no browser sends"));
     let claims = provider.claims("ann");
+    // Returns a token in which one claim is changed, or removed if `value` is null.
     let with = |name: &str, value: Value| {
         let mut claims = claims.clone();
         claims[name] = value;
         claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
         key.token(&claims)
     };
+
+    // These tokens are accepted. The module gets only the claim `role`, which the configuration lists.
     for (token, claims) in [
         (other.token(&claims), json!({})),
         (token(&json!({"alg": "EdDSA"}), &claims, &key.sign), json!({})),
@@ -88,6 +101,7 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
         }
     }
 
+    // These tokens are refused.
     let valid = key.token(&claims);
     let changed =
         valid.replace(&base64(claims.to_string()), &base64(provider.claims("bob").to_string()));
@@ -130,6 +144,8 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
         let (status, problem) = post(&cluster, NODE, "/v1/call/c", &bearer(&token)).await;
         assert_eq!((status, &problem["type"]), (401, &json!("urn:quorate:unauthorized")), "{name}");
     }
+
+    // A refusal has the header that OAuth prescribes.
     for (headers, challenge) in
         [(String::new(), "Bearer"), (bearer("a.b.c"), r#"Bearer error="invalid_token""#)]
     {
@@ -137,6 +153,8 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
         let response = request(&cluster, "POST /v1/call/c", &page).await;
         assert!(response.contains(&format!("www-authenticate: {challenge}\r\n")), "{response}");
     }
+
+    // No refused command has run.
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(0)));
     assert_eq!(provider.key_requests(), 2, "one at the start, and one for all unknown keys");
 }
@@ -170,15 +188,17 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
         );
     }
 
-    // Gathered calls are one running request, but each command counts.
+    // Batched calls are one running request, but each command counts.
     let calls =
         [[r#"{"path":"/v1/query/c"}"#; 40].as_slice(), &[r#"{"path":"/v1/call/w"}"#; 9]].concat();
-    let (headers, calls) = (user("eve"), format!("[{}]", calls.join(",")));
+    let calls = format!("[{}]", calls.join(","));
+    let headers = user("eve");
     let (_, lines) = cluster.post(NODE, "/v1/calls", &headers, &calls).await.unwrap();
     let refused = lines.lines().filter(|line| line.contains(r#""status":429"#)).count();
     assert!(refused > 0 && refused < 9, "{lines}");
     assert_eq!(lines.matches(r#""status":200"#).count(), 49 - refused, "{lines}");
 
+    // A page of the listed origin can read even a refusal. Other pages are refused.
     let page = "Origin: https://shop.example\r\n";
     let preflight = request(&cluster, "OPTIONS /v1/live", page).await;
     assert!(
@@ -193,6 +213,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     let foreign = format!("Origin: https://other.example\r\n{}", user("ann"));
     assert!(request(&cluster, "POST /v1/query/c", &foreign).await.contains("foreign-page"));
 
+    // The module can refuse a user. Only clients see the details of a trap, and may send large requests.
     for path in ["/v1/call/f", "/v1/query/f"] {
         let (status, problem) = post(&cluster, NODE, path, &user("bob")).await;
         assert_eq!((status, &problem["detail"]), (403, &json!("not for you")), "{problem}");
@@ -209,14 +230,18 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     for (headers, status) in [(user("dan"), 413), (client(&cluster), 200)] {
         assert_eq!(cluster.post(NODE, "/v1/query", &headers, &large).await.unwrap().0, status);
     }
+
+    // A user who exceeds the rate is told when to retry.
     let eve = user("eve");
     let too_quick = async || {
-        Some(request(&cluster, "POST /v1/call/e", &eve).await).filter(|it| it.contains(" 429 "))
+        Some(request(&cluster, "POST /v1/call/e", &eve).await)
+            .filter(|response| response.contains(" 429 "))
     };
     assert!(
         wait_for("a command is too early", too_quick).await.unwrap().contains("retry-after: 1")
     );
 
+    // A live query ends when its token expires.
     let mut claims = provider.claims("ann");
     claims["exp"] = json!(now() + 3);
     let mut events = open(&cluster, NODE, "/v1/live/c", &bearer(&key.token(&claims)), "").await;
@@ -226,7 +251,8 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     assert!(end.kind == "end" && end.data["status"] == 401, "{end:?}");
 }
 
-/// A token that comes before the first keys would use up the fetch of this minute.
+/// Waits until the node has fetched the provider's keys. A token that came earlier would use up the one fetch that
+/// is allowed each minute.
 async fn wait_for_keys(cluster: &Cluster) {
     let has_keys = async || cluster.output(NODE).contains("got the keys").then_some(());
     wait_for("the node has the keys", has_keys).await.unwrap();
@@ -242,6 +268,8 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
     let status = async |cluster: &Cluster, token: &str| {
         post(cluster, NODE, "/v1/call/c", &bearer(token)).await.0
     };
+
+    // A token with a new key makes the node fetch the keys again. From then on, the old key is refused.
     wait_for_keys(&cluster).await;
     assert_eq!(status(&cluster, &old_token).await, 200);
     provider.publish(&[&new]);
@@ -250,7 +278,8 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         (200, 401)
     );
 
-    // The restart allows another fetch for an unknown key, which fails.
+    // Restart twice, which each time allows another fetch. First the provider goes down after the node has its
+    // keys, and logins continue. Then the node starts without keys, and answers 503.
     for has_keys in [true, false] {
         cluster.stop_node(NODE).await.unwrap();
         cluster.restart_node(NODE).unwrap();
@@ -270,6 +299,7 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
     }
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(4)));
 
+    // The user's id is on disk, but the token is neither there nor in the log.
     cluster.stop_node(NODE).await.unwrap();
     let data = cluster.data_dir(NODE);
     assert!(any_file_has(&data, "ann-with-a-long-id"));
@@ -316,6 +346,8 @@ async fn kv_refuses_users_whose_keys_come_from_a_file() {
     let parts: Vec<String> =
         serde_json::from_value(RS256.parse::<Value>().unwrap()["parts"].take()).unwrap();
     let ann = bearer(&parts.join("."));
+
+    // The token is valid, but kv has no functions for users, so the module is never called.
     let before = cluster.metrics(NODE).await.unwrap().get("quorate_module_calls_total");
     for (path, body) in [
         ("/v1/call/set", r#"{"key":"a","value":"1"}"#),
@@ -328,6 +360,8 @@ async fn kv_refuses_users_whose_keys_come_from_a_file() {
         assert!(status == 403 && problem.contains("not open to users"), "{path}: {problem}");
     }
     assert_eq!(cluster.metrics(NODE).await.unwrap().get("quorate_module_calls_total"), before);
+
+    // A token with changed claims is refused.
     let changed = bearer(&[&*parts[0], &base64("{}"), &*parts[2]].join("."));
     let (status, problem) = post(&cluster, NODE, "/v1/query/get", &changed).await;
     assert_eq!(
@@ -335,6 +369,7 @@ async fn kv_refuses_users_whose_keys_come_from_a_file() {
         (401, &json!("no key of the provider has signed the token"))
     );
 
+    // The node does not start with a file that has no key.
     cluster.stop_node(NODE).await.unwrap();
     fs::write(&file, r#"{"keys":[]}"#).unwrap();
     cluster.restart_node(NODE).unwrap();
@@ -353,7 +388,9 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     let (cluster, directory) =
         start(settings(3, provider.table() + "commands-per-second = 10000")).await;
     let user = |id: &str| bearer(&key.token(&provider.claims(id)));
-    // A user may have the name of a client.
+
+    // Three senders use the same idempotency key at each node. Each command runs once. A user may have the name of
+    // a client.
     let senders = [user("ann"), user("billing"), client(&cluster)];
     for node in cluster.ids() {
         for (count, sender) in (1..).zip(&senders) {
@@ -362,6 +399,7 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
         }
     }
 
+    // Deploy a module without functions for users, while a user sends commands to each node.
     let closed = directory.path().join("closed.wasm");
     fs::write(&closed, till(false)).unwrap();
     let mut deploy = cluster.quorate_command(&[
@@ -372,7 +410,8 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
         "--timeout=60s",
     ]);
     let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());
-    let (applied, ann) = (Cell::new(0), user("ann"));
+    let applied = Cell::new(0);
+    let ann = user("ann");
     let load = async |node| loop {
         let was_deployed = deploy.is_finished();
         match post(&cluster, node, "/v1/call/d", &ann).await {
@@ -383,6 +422,8 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     let ends = futures::future::join_all(cluster.ids().into_iter().map(&load)).await;
     let output = deploy.await.unwrap();
     assert!(output.status.success(), "{output:?}");
+
+    // From the activation on, the user is refused. No command of a user has run as that of a client.
     assert!(ends.iter().all(|(status, _)| *status == 403), "{ends:?}");
     let client = client(&cluster);
     assert_eq!(post(&cluster, NODE, "/v1/query/d", &client).await.1, applied.get());

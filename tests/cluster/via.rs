@@ -1,11 +1,15 @@
-//! `--via`: the CLI reaches a cluster through the admin port of one node.
+//! Tests `--via`, with which the CLI reaches a whole cluster through the admin port of one node.
+//!
+//! That node opens tunnels to the other members. It is meant for operators who can forward only a single port.
 
 use std::net::TcpListener;
 use std::process::Output;
 
 use quorate_tests::{Cluster, Settings};
 
-/// Runs the CLI with an endpoint at which nothing answers. `identity` is empty for a cluster without keys.
+/// Runs a command line through the admin address `via`. Its endpoint never answers, so only the tunnel can work.
+///
+/// `identity` is a directory among the cluster's keys, or empty for a cluster without keys.
 fn run(cluster: &Cluster, via: &str, identity: &str, line: &str) -> Output {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut command = cluster.quorate_command(&["--via", via]);
@@ -16,12 +20,14 @@ fn run(cluster: &Cluster, via: &str, identity: &str, line: &str) -> Output {
     command.args(line.split(' ')).current_dir(cluster.folder()).output().unwrap()
 }
 
+/// Checks that a command has succeeded, and returns its standard output.
 #[track_caller]
 fn succeeded(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Checks that a command has failed, and that its output contains all `words`.
 #[track_caller]
 fn assert_fails(output: &Output, words: &[&str]) {
     let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
@@ -36,6 +42,7 @@ async fn commands_work_through_a_follower_with_the_rights_of_the_operator() {
     let via = cluster.admin_address(follower).to_string();
     let run = |identity, line| run(&cluster, &via, identity, line);
 
+    // An administrator can do everything.
     succeeded(run("admin", "call set key=a value=tunnelled"));
     for line in ["query get key=a", "data get values a"] {
         assert!(succeeded(run("admin", line)).contains("tunnelled"), "{line}");
@@ -43,12 +50,14 @@ async fn commands_work_through_a_follower_with_the_rights_of_the_operator() {
     for line in ["cluster hash", "limits set sessions-max=99", "snapshot save via.snapshot"] {
         succeeded(run("admin", line));
     }
+
+    // A viewer can only look. Neither a viewer nor a client gets a tunnel to the client port.
     succeeded(run("viewer", "cluster status"));
     assert_fails(&run("viewer", "limits set sessions-max=1"), &["not-allowed", "viewer may look"]);
     assert_fails(&run("viewer", "query get key=a"), &["not-allowed", "HTTP"]);
     assert_fails(&run("billing", "query get key=a"), &["not-allowed", "HTTP"]);
 
-    // The leader has seen the operator, and not the follower.
+    // The leader's audit log names the operator, and not the follower in between.
     let logs: String =
         cluster.ids().into_iter().filter(|id| *id != follower).map(|id| cluster.log(id)).collect();
     for (name, result) in [("viewer", "not-allowed"), ("admin", "ok")] {
@@ -63,9 +72,13 @@ async fn commands_follow_a_new_leader_and_name_the_lost_node() {
     let leader = cluster.wait_for_leader().await.unwrap();
     let follower = cluster.follower().await.unwrap();
     let via = cluster.admin_address(follower).to_string();
+
+    // The tunnel leads to the new leader, and the status names the node that is down.
     cluster.kill_node(leader).unwrap();
     succeeded(run(&cluster, &via, "", "call set key=a value=1 --timeout 60s"));
     assert_fails(&run(&cluster, &via, "", "cluster status"), &["cannot connect to it"]);
+
+    // If the node of `--via` itself is down, the error says so.
     let dead = cluster.admin_address(leader).to_string();
     assert_fails(&run(&cluster, &dead, "", "cluster status"), &["unreachable", "--via"]);
 }
@@ -76,7 +89,8 @@ async fn tunnel_leads_only_to_members() {
     let node = cluster.ids()[0];
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [stranger.local_addr().unwrap(), cluster.raft_address(node)];
-    // A viewer may send GET, so that must not lead to a client port.
+
+    // GET opens tunnels only to admin ports. A viewer may send GET, so it must not lead to a client port.
     for address in addresses.iter().map(ToString::to_string).chain([cluster.endpoint(node)]) {
         let (status, body) = cluster.get(node, &format!("/v1/tunnel?to={address}")).await.unwrap();
         assert!(status == 400 && body.contains("knows no member"), "{address}: {status} {body}");

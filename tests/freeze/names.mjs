@@ -1,8 +1,15 @@
-// Prints a file that names each export of the project's library, and each of their public members.
+// Prints a TypeScript file that names each export of the module library, and each of their public members.
+//
+// `cargo xtask freeze` runs this in a project, and freezes the output as `tests/names.ts`. That file stops
+// compiling if a later library removes or renames one of these names.
 
 import ts from "typescript";
 
-const ENTRIES = { library: ["quorate", "sdk/index.ts"], testing: ["quorate/test", "sdk/test.ts"] };
+/** The entry points of the library, by the name under which the printed file imports them. */
+const ENTRIES = {
+  library: { specifier: "quorate", file: "sdk/index.ts" },
+  testing: { specifier: "quorate/test", file: "sdk/test.ts" },
+};
 /** The parts of the library use these members of each other. The manual does not offer them. */
 const INTERNAL = {
   Type: ["read", "write", "schema", "shape", "key", "fieldNames", "presence"],
@@ -11,39 +18,48 @@ const INTERNAL = {
   Simulation: ["start"],
 };
 
-const files = Object.values(ENTRIES).map(([, file]) => file);
+const files = Object.values(ENTRIES).map((entry) => entry.file);
 const program = ts.createProgram(files, { target: ts.ScriptTarget.ES2022, module: ts.ModuleKind.Preserve });
 const checker = program.getTypeChecker();
 
-function members(owner, type) {
-  const isPublic = ({ name, declarations: [declaration] = [] }) =>
-    declaration !== undefined &&
-    !declaration.getSourceFile().fileName.includes("node_modules") &&
-    !(ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.NonPublicAccessibilityModifier) &&
-    /^[a-z]\w*$/i.test(name) &&
-    !INTERNAL[owner]?.includes(name);
-  return checker
-    .getPropertiesOfType(type)
-    .filter(isPublic)
-    .map(({ name }) => name);
+/** Returns true if users may rely on this member of the export `owner`. */
+function isPublic(owner, member) {
+  const declaration = member.declarations?.[0];
+  if (declaration === undefined) return false;
+  const isBuiltIn = declaration.getSourceFile().fileName.includes("node_modules");
+  const isPrivate = ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.NonPublicAccessibilityModifier;
+  const hasPlainName = /^[a-z]\w*$/i.test(member.name);
+  const isInternal = INTERNAL[owner]?.includes(member.name);
+  return !isBuiltIn && !isPrivate && hasPlainName && !isInternal;
 }
 
-for (const [namespace, [specifier, file]] of Object.entries(ENTRIES)) {
-  const [values, types] = [[], []];
+/** Returns the names of the public members of `type`, which belongs to the export `owner`. */
+function publicMembers(owner, type) {
+  const members = checker.getPropertiesOfType(type);
+  return members.filter((member) => isPublic(owner, member)).map((member) => member.name);
+}
+
+for (const [namespace, { specifier, file }] of Object.entries(ENTRIES)) {
+  const values = [];
+  const types = [];
   const entry = checker.getSymbolAtLocation(program.getSourceFile(file));
   for (const exported of checker.getExportsOfModule(entry)) {
     const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
     const path = `${namespace}.${exported.name}`;
+
+    // An export can be both a value and a type, as a class is.
     if (symbol.flags & ts.SymbolFlags.Value && !ts.isTypeOnlyExportDeclaration(exported.declarations[0])) {
-      values.push(path, ...members(exported.name, checker.getTypeOfSymbol(symbol)).map((it) => `${path}.${it}`));
+      const members = publicMembers(exported.name, checker.getTypeOfSymbol(symbol));
+      values.push(path, ...members.map((member) => `${path}.${member}`));
     }
     if (symbol.flags & ts.SymbolFlags.Type) {
       const parameters = symbol.declarations[0].typeParameters ?? [];
       const type = parameters.length === 0 ? path : `${path}<${parameters.map(() => "any").join(", ")}>`;
-      const declared = checker.getDeclaredTypeOfSymbol(symbol);
-      types.push(type, ...members(exported.name, declared).map((it) => `${type}["${it}"]`));
+      const members = publicMembers(exported.name, checker.getDeclaredTypeOfSymbol(symbol));
+      types.push(type, ...members.map((member) => `${type}["${member}"]`));
     }
   }
+
   console.log(`import * as ${namespace} from "${specifier}";`);
   console.log(`export const ${namespace}Values: unknown[] = [\n  ${values.join(",\n  ")},\n];`);
   console.log(`export type ${namespace}Types = [\n  ${types.join(",\n  ")},\n];`);

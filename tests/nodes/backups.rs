@@ -1,4 +1,10 @@
-//! Continuous backups of a cluster, and replays of their archives.
+//! Tests continuous backups: copying a cluster to an archive, and reading that archive again.
+//!
+//! The three nodes and the archive are in memory (`backups/fixture.rs`), and time is virtual. `backup.copy(&cluster, 3)` runs
+//! a copier for three seconds, and then kills it. So each call is also a restart of the copier.
+//!
+//! Unless a test says otherwise, the module is tally. Its command `a` increments a counter, which version 1 stores under the
+//! key `aa`.
 
 mod fixture;
 mod histories;
@@ -27,6 +33,12 @@ use self::fixture::{Backup, key_pair};
 use crate::memory::steps::{StepModule, step_module};
 use crate::memory::{Cluster, Host, limits, wait_until};
 
+const HOUR_US: i64 = 3_600_000_000;
+/// With this value for `log_keep_bytes`, the nodes purge nothing during a test.
+const WHOLE_LOG: u64 = 1 << 30;
+/// The position of the byte that tests damage in an object.
+const DAMAGED_BYTE: usize = 70;
+
 /// Starts a cluster with `module`, and takes the first snapshot of its backup.
 async fn start_with(module: Vec<u8>, log_keep_bytes: u64) -> (Cluster, Backup) {
     let cluster = Cluster::start_with(move |_, setup| {
@@ -42,10 +54,10 @@ async fn start_with(module: Vec<u8>, log_keep_bytes: u64) -> (Cluster, Backup) {
 }
 
 async fn start() -> (Cluster, Backup) {
-    start_with(Tally::new(1, 1).wasm(), 1 << 30).await
+    start_with(Tally::new(1, 1).wasm(), WHOLE_LOG).await
 }
 
-/// Returns the index of the entry.
+/// Proposes an operation at the leader. Returns the index of its entry, once that is applied.
 async fn propose(cluster: &Cluster, operation: Operation) -> u64 {
     propose_at(&cluster.hosts[&cluster.leader().await], operation).await
 }
@@ -74,7 +86,7 @@ async fn call_at(host: &Host, payload: &[u8]) -> u64 {
     propose_at(host, Operation::KeyedCommand { header, payload: payload.to_vec() }).await
 }
 
-/// Returns the index of the activation, after the migration has ended.
+/// Stores and activates a module. Returns the index of the activation, after the migration has ended.
 pub(crate) async fn deploy(cluster: &Cluster, code: &[u8]) -> u64 {
     let state = cluster.hosts[&cluster.leader().await].group.state();
     let expected = query::active_module(&*state.view()).unwrap().map(|active| active.hash);
@@ -93,6 +105,7 @@ async fn call_and_copy(cluster: &Cluster, backup: &Backup) -> u64 {
     index
 }
 
+/// Returns all changes of a key, as `quorate backup history` finds them.
 async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
     let mut changes = Vec::new();
     let show = |change| {
@@ -105,8 +118,10 @@ async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
     changes
 }
 
+/// Replays the archive with `module`, as `quorate backup compare` does. Returns the summary and each different answer.
 async fn differences(backup: &Backup, module: &Tally) -> Result<(Summary, Vec<Difference>), Error> {
-    let (code, mut found) = (module.wasm(), Vec::new());
+    let code = module.wasm();
+    let mut found = Vec::new();
     let show = |difference| {
         found.push(difference);
         Ok::<(), Error>(())
@@ -121,6 +136,8 @@ async fn differences(backup: &Backup, module: &Tally) -> Result<(Summary, Vec<Di
 async fn every_entry_can_be_extracted_after_leader_changes_and_a_deployment() {
     let (mut cluster, backup) = start().await;
     call_and_copy(&cluster, &backup).await;
+
+    // Archive commands under a new leader, after a deployment, and under the first leader again.
     let old = cluster.leader().await;
     let disk = cluster.kill_node(old).await;
     call_and_copy(&cluster, &backup).await;
@@ -145,7 +162,10 @@ async fn time_selects_the_last_entry_before_it() {
         sleep(Duration::from_secs(1)).await;
     }
     backup.copy(&cluster, 3).await;
-    let (reader, second) = (backup.reader().await, changes(&backup, b"aa").await.remove(1).origin);
+
+    // Look up times around the second command, and at both ends of the archive.
+    let reader = backup.reader().await;
+    let second = changes(&backup, b"aa").await.remove(1).origin;
     let archive = reader.current().unwrap();
     let entry_at = async |time_us| archive.entry_at(&(time_us..=time_us)).await;
     assert_eq!(entry_at(second.time_us).await.unwrap(), second.index);
@@ -156,6 +176,8 @@ async fn time_selects_the_last_entry_before_it() {
     for outside in [span.from_us - 1, backup.driver.wall_us() + 1] {
         assert!(matches!(entry_at(outside).await, Err(Error::Incomplete(_))));
     }
+
+    // The history since the time of a command includes that command.
     let mut found = Vec::new();
     let show = |change: Change| {
         found.push(change.origin.index);
@@ -176,10 +198,14 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
         // Each round has a segment, a snapshot, and objects to delete.
         sleep(keep).await;
         let index = call(&cluster, b"a").await;
+
+        // Kill the copier one moment later than in the last round. The archive must stay sound.
         backup.store.moments_left.set(Some(moment));
         backup.copy(&cluster, 5).await;
         let was_killed = backup.store.moments_left.take() == Some(0);
         backup.verify(true).await.unwrap();
+
+        // The next copier completes the work, and keeps just what the retention needs.
         backup.copy(&cluster, 5).await;
         let span = backup.newest().await;
         assert!(span.to_us - span.from_us >= keep.as_micros() as u64, "{moment}: {span:?}");
@@ -187,6 +213,8 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
         backup.check(&cluster, span.first.max(previous)).await;
         backup.check(&cluster, index).await;
         previous = index;
+
+        // The test ends when a round has fewer moments than were allowed.
         if !was_killed {
             assert!(moment > 10, "nothing was deleted");
             break;
@@ -203,10 +231,13 @@ async fn clock_that_jumps_ahead_deletes_nothing() {
     backup.copy(&cluster, 5).await;
     let before = backup.newest().await;
     assert_eq!(before.snapshots, 2);
-    backup.driver.shift_wall_clock(1000 * 3_600_000_000);
+
+    // The backup's clock says that everything is older than the retention.
+    backup.driver.shift_wall_clock(1000 * HOUR_US);
     backup.copy(&cluster, 5).await;
     assert_eq!(backup.newest().await.first, before.first);
 
+    // The limit on the number of snapshots still applies. One snapshot consists of two objects.
     backup.policy.snapshots_max = 1;
     backup.copy(&cluster, 5).await;
     backup.verify(true).await.unwrap();
@@ -221,6 +252,8 @@ async fn age_grows_only_while_commands_may_be_missing() {
     let outage = async {
         sleep(3 * STEP).await;
         assert!(age() < STEP, "an idle cluster is no alarm");
+
+        // The store is down while a command arrives.
         backup.store.is_unreachable.set(true);
         call(&cluster, b"a").await;
         sleep(3 * STEP).await;
@@ -228,7 +261,8 @@ async fn age_grows_only_while_commands_may_be_missing() {
         backup.store.is_unreachable.set(false);
         sleep(STEP).await;
         assert!(age() < STEP);
-        // No node knows any more if the others have gone on.
+
+        // Isolated, no node knows whether the others have committed more.
         cluster.hosts.keys().for_each(|node| cluster.network.isolate(*node));
         sleep(3 * STEP).await;
         assert!(age() > 2 * STEP);
@@ -241,6 +275,8 @@ async fn age_grows_only_while_commands_may_be_missing() {
 async fn emptied_archive_gets_a_new_snapshot_and_shows_the_loss_until_it_is_accepted() {
     let (cluster, backup) = start().await;
     let lost = call_and_copy(&cluster, &backup).await;
+
+    // Somebody deletes all objects while the copier runs.
     let mistake = async {
         sleep(Duration::from_secs(2)).await;
         let index = call(&cluster, b"a").await;
@@ -255,16 +291,18 @@ async fn emptied_archive_gets_a_new_snapshot_and_shows_the_loss_until_it_is_acce
     let losses = backup.status.borrow().losses.clone();
     assert!(matches!(&*losses, [loss] if (loss.first..=loss.last).contains(&lost)), "{losses:?}");
     assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
+
+    // The operator accepts the loss.
     backup.reader().await.accept_losses().await.unwrap();
     backup.copy(&cluster, 3).await;
     assert_eq!(backup.status.borrow().losses, []);
     backup.verify(true).await.unwrap();
 }
 
-/// Moves the clocks of the nodes and of the backup.
+/// Moves the wall clocks of the nodes and of the backup ahead, and gives the nodes time to follow the jump.
 async fn pass_hours(cluster: &Cluster, backup: &Backup, hours: i64) {
     for driver in cluster.hosts.values().map(|host| &host.driver).chain([&backup.driver]) {
-        driver.shift_wall_clock(hours * 3_600_000_000);
+        driver.shift_wall_clock(hours * HOUR_US);
     }
     sleep(Duration::from_secs(if hours < 24 { 2 } else { 70 })).await;
 }
@@ -277,7 +315,10 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     backup.policy.keep = Some(Duration::from_secs(365 * 24 * 3600));
     backup.policy.recipients = vec![recipient.clone()];
     let old = call_and_copy(&cluster, &backup).await;
-    (backup.policy.keep, backup.policy.recipients) = (None, Vec::new());
+
+    // Later copiers have no options. After 120 days, the old entry is still there, and new objects are encrypted.
+    backup.policy.keep = None;
+    backup.policy.recipients = Vec::new();
     for _ in 0..3 {
         pass_hours(&cluster, &backup, 40 * 24).await;
         call_and_copy(&cluster, &backup).await;
@@ -301,6 +342,7 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     backup.copy(&cluster, 10).await;
     backup.check(&cluster, old).await;
 
+    // With a retention in the options again, the old entry is deleted.
     backup.policy.keep = Some(Duration::from_secs(3600));
     backup.copy(&cluster, 10).await;
     assert!(matches!(backup.extract(old).await, Err(Error::Incomplete(_))));
@@ -343,16 +385,19 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     for _ in 0..5 {
         indexes.push(call_and_copy(&cluster, &backup).await);
     }
-    // Release 0.1.2 wrote one of them.
+
+    // Replace one of the small segments with an unencrypted one, as release 0.1.2 wrote them.
     let small = backup.store.paths("/log/");
     let old = &small[1];
     let plain = Backup::plain_segment(&cluster, old).await.encode();
     backup.store.objects.borrow_mut().insert(old.clone(), plain.into());
     let has_secret = |backup: &Backup| {
-        backup.store.objects.borrow().values().any(|it| it.windows(16).any(|it| it == secret))
+        let objects = backup.store.objects.borrow();
+        objects.values().any(|object| object.windows(16).any(|bytes| bytes == secret))
     };
     assert!(has_secret(&backup));
 
+    // An hour later, the copier merges the small segments into an encrypted one, without the private key.
     pass_hours(&cluster, &backup, 1).await;
     indexes.push(call(&cluster, b"a").await);
     let stale = quorate_backup::Reader::open(&backup.store, keys.clone(), "").await.unwrap();
@@ -365,6 +410,7 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     verify(&stale, &backup, Scope { is_all: true, replays: true }).await.unwrap();
     drop(stale);
 
+    // A replay needs the right key.
     for wrong in [Keys::default(), key_pair().1] {
         backup.keys = wrong;
         assert!(matches!(backup.verify(false).await, Err(Error::Locked(_))));
@@ -373,15 +419,18 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     for index in indexes {
         backup.check(&cluster, index).await;
     }
+
+    // The checksums alone show damage.
     flip_bit(&backup, &backup.store.paths("/log/")[0]);
     let verified = verify(&backup.reader().await, &backup, checksums).await;
     assert!(matches!(verified, Err(Error::Damaged { .. })), "{verified:?}");
 }
 
+/// Damages an object of the archive.
 fn flip_bit(backup: &Backup, path: &str) {
     let mut objects = backup.store.objects.borrow_mut();
     let mut bytes = objects[path].to_vec();
-    bytes[70] ^= 1;
+    bytes[DAMAGED_BYTE] ^= 1;
     objects.insert(path.to_owned(), bytes.into());
 }
 
@@ -392,16 +441,22 @@ async fn damaged_objects_are_passed_over_if_others_have_their_data() {
     call_and_copy(&cluster, &backup).await;
     pass_hours(&cluster, &backup, 25).await;
     let last = call_and_copy(&cluster, &backup).await;
-    let (parts, segments) = (backup.store.paths("-000000"), backup.store.paths("/log/"));
+
+    // The archive has two snapshots, each with a first part.
+    let parts = backup.store.paths("-000000");
+    let segments = backup.store.paths("/log/");
     let parts: Vec<_> = parts.iter().filter(|path| path.ends_with("-000000")).collect();
     // The second segment is the merged one, whose sources are still there.
     assert_eq!(segments[0].split('-').next(), segments[1].split('-').next());
     assert_eq!(parts.len(), 2);
+
+    // Damage the newer snapshot, and then the merged segment. A restore still works, but `verify` reports the damage.
     for path in [parts[1], &segments[1]] {
         flip_bit(&backup, path);
         backup.check(&cluster, last).await;
         assert!(matches!(backup.verify(true).await, Err(Error::Damaged { .. })));
     }
+
     // The copier does not delete the sources of a damaged segment.
     backup.copy(&cluster, 10).await;
     backup.check(&cluster, last).await;
@@ -432,12 +487,15 @@ async fn damaged_missing_and_foreign_objects_are_named() {
     for _ in 0..3 {
         last = call_and_copy(&cluster, &backup).await;
     }
+
+    // The sound archive, the two objects that the test replaces, and ways to spoil them.
     let sound = backup.store.objects.borrow().clone();
     let segments = backup.store.paths("/log/");
-    let (segment, part) = (&segments[segments.len() - 2], &backup.store.paths("/snapshots/")[0]);
+    let segment = &segments[segments.len() - 2];
+    let part = &backup.store.paths("/snapshots/")[0];
     let flipped = |path: &String| {
         let mut bytes = sound[path].to_vec();
-        bytes[70] ^= 1;
+        bytes[DAMAGED_BYTE] ^= 1;
         Some(Bytes::from(bytes))
     };
     let plain = Backup::plain_segment(&cluster, segment).await;
@@ -450,19 +508,20 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         let skips = &mut segment.entries.last_mut().unwrap().skips;
         skips.push(Skip { position: 0, scope: SkipScope::Operation });
     };
+    let shift_indexes = |segment: &mut Segment| {
+        for committed in &mut segment.entries {
+            committed.entry.position.index += 9;
+        }
+    };
+
+    // Each case is an object, its new content or `None` to delete it, and words that the error must have.
     for (path, content, problem) in [
         (segment, flipped(segment), "checksum"),
         (segment, Some(sound[segment].slice(..50)), "checksum"),
         (segment, None, "missing"),
         (segment, Some(sound[&segments[0]].clone()), "was written as"),
-        (
-            segment,
-            changed(|segment| {
-                segment.entries.iter_mut().for_each(|it| it.entry.position.index += 9)
-            }),
-            "has the entries",
-        ),
-        (segment, changed(skip), "other data"),
+        (segment, changed(shift_indexes), "has the entries"),
+        (segment, changed(skip), "different data"),
         (segment, changed(|segment| segment.cluster = [7; 16]), "belongs to cluster 0707"),
         (part, flipped(part), "checksum"),
         (part, None, "missing"),
@@ -471,8 +530,11 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         let name = if content.is_none() { path.split('-').next().unwrap() } else { path };
         let mut objects = sound.clone();
         objects.remove(path);
-        objects.extend(content.map(|content| (path.clone(), content)));
+        if let Some(content) = content {
+            objects.insert(path.clone(), content);
+        }
         backup.store.objects.replace(objects);
+
         let verified = backup.verify(false).await;
         for error in [verified.unwrap_err(), backup.extract(last).await.unwrap_err()] {
             let text = error.to_string();
@@ -500,11 +562,15 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
     let (cluster, backup) = start().await;
     cluster.make_leader(1).await;
     let (client, _) = cluster.create_session().await;
+
+    // The isolated leader appends a command that is never committed, while the copier runs.
     let end = cluster.hosts[&1].last_entry();
     cluster.network.isolate(1);
     client.command(1, b"lost".to_vec()).await;
     wait_until("the leader has the entry", || cluster.hosts[&1].last_entry() > end).await;
     backup.copy(&cluster, 10).await;
+
+    // A new leader replaces that entry.
     cluster.network.heal();
     cluster.new_leader(1).await;
     wait_until("the old leader stops serving", || !cluster.hosts[&1].is_serving()).await;
@@ -519,6 +585,8 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
 async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     let (cluster, backup) = start_with(Tally::new(1, 1).wasm(), 1).await;
     let early = call_and_copy(&cluster, &backup).await;
+
+    // The nodes purge these entries while no copier runs.
     let lost = call(&cluster, b"a").await;
     for _ in 0..20 {
         call(&cluster, b"a").await;
@@ -528,13 +596,17 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     backup.copy(&cluster, 5).await;
     let late = call_and_copy(&cluster, &backup).await;
 
+    // The gap is reported, and the entries on both sides of it can be extracted.
     let reader = backup.reader().await;
     let archive = reader.current().unwrap();
-    let (gaps, spans) = (reader.losses(), archive.catalog.spans());
+    let gaps = reader.losses();
+    let spans = archive.catalog.spans();
     assert!(gaps.len() == 1 && (gaps[0].first..=gaps[0].last).contains(&lost), "{gaps:?}");
     assert_eq!(backup.status.borrow().losses, gaps);
     backup.check(&cluster, early).await;
     backup.check(&cluster, late).await;
+
+    // Anything that needs the gap fails, or names it.
     assert!(matches!(backup.extract(lost).await, Err(Error::Incomplete(_))));
     let in_gap = spans[0].to_us + 1;
     assert!(matches!(archive.entry_at(&(in_gap..=in_gap)).await, Err(Error::Incomplete(_))));
@@ -552,7 +624,9 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
         (if (i64.eq (i64.load (i32.const 2048)) (i64.const 2))
           (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
         (i64.const 1))";
-    let (cluster, backup) = start_with(Tally { step, ..Tally::new(1, 1) }.wasm(), 1 << 30).await;
+    let (cluster, backup) = start_with(Tally { step, ..Tally::new(1, 1) }.wasm(), WHOLE_LOG).await;
+
+    // The commands arrive together, so several share an entry.
     let caller = Caller { name: "billing".to_owned(), ..Caller::node() };
     let mut client = cluster.connect_as(caller).await;
     client.create().await;
@@ -563,8 +637,10 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
     let activation = deploy(&cluster, &Tally::second().wasm()).await;
     backup.copy(&cluster, 3).await;
 
+    // Two commands have changed the count. Then the migration has moved it to a new key.
     let changes = changes(&backup, b"aa").await;
-    let counts: Vec<_> = changes.iter().map(|it| it.value.as_ref().map(|it| it[0])).collect();
+    let counts: Vec<_> =
+        changes.iter().map(|change| change.value.as_ref().map(|value| value[0])).collect();
     assert_eq!(counts, [Some(1), Some(2), None]);
     let [first, second, moved] = [0, 1, 2].map(|number| &changes[number].origin);
     assert_eq!((first.index, first.position + 2), (second.index, second.position));
@@ -574,7 +650,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
 
 #[tokio::test(start_paused = true)]
 async fn history_and_comparison_name_the_user() {
-    let (cluster, backup) = start_with(till(true), 1 << 30).await;
+    let (cluster, backup) = start_with(till(true), WHOLE_LOG).await;
     let mut node = cluster.connect_as(Caller::node()).await;
     crate::users::send(&mut node, crate::users::command("ann", 1, "c")).await;
     backup.copy(&cluster, 3).await;
@@ -585,7 +661,9 @@ async fn history_and_comparison_name_the_user() {
         (Some("ann"), &None, "\"c\"")
     );
 
-    let (closed, mut found) = (till(false), Vec::new());
+    // A module without exports for users would refuse this user's command.
+    let closed = till(false);
+    let mut found = Vec::new();
     let show = |difference| {
         found.push(difference);
         Ok::<(), Error>(())
@@ -604,9 +682,11 @@ async fn state_in_a_migration_names_its_activation() {
     let module = |version, steps| {
         step_module(StepModule { version, steps, traps_at: None, sets_timer: false })
     };
-    let (cluster, backup) = start_with(module(1, 0), 1 << 30).await;
+    let (cluster, backup) = start_with(module(1, 0), WHOLE_LOG).await;
     let activation = deploy(&cluster, &module(2, 5)).await;
     backup.copy(&cluster, 3).await;
+
+    // Extract the states before, during and after the migration.
     let reader = backup.reader().await;
     let archive = reader.current().unwrap();
     let last = archive.newest().unwrap().last;
@@ -621,10 +701,13 @@ async fn state_in_a_migration_names_its_activation() {
 async fn state_without_a_later_hash_is_not_called_checked() {
     let (cluster, backup) = start().await;
     let index = call_and_copy(&cluster, &backup).await;
+
+    // Remove the nodes' hashes from all segments.
     for path in backup.store.paths("/log/") {
         let segment = Segment { hash: None, ..Backup::plain_segment(&cluster, &path).await };
         backup.store.objects.borrow_mut().insert(path, segment.encode().into());
     }
+
     let reader = backup.reader().await;
     let archive = reader.current().unwrap();
     let export = Replay::up_to(&archive, &backup, index).await.unwrap().export().await.unwrap();
@@ -641,10 +724,12 @@ async fn comparison_shows_each_different_answer() {
     call(&cluster, b"b").await;
     backup.copy(&cluster, 3).await;
 
-    // Both have other keys than the active module, so they need their migration.
+    // This candidate answers like the active module. Its keys are different, so it needs its migration.
     let same = Tally { version: 1, ..Tally::second() };
     let (summary, found) = differences(&backup, &same).await.unwrap();
     assert_eq!((summary.compared, summary.differing, found), (4, 0, vec![]));
+
+    // This one adds the old count plus one, so only the second command `a` gets a different answer.
     let step = "(i64.add (i64.load (i32.const 2048)) (i64.const 1))";
     let (summary, found) = differences(&backup, &Tally { step, ..same.clone() }).await.unwrap();
     let [Difference { origin, was, would }] = &*found else { panic!("{found:?}") };
@@ -653,6 +738,8 @@ async fn comparison_shows_each_different_answer() {
         (1, second, Some("shop"))
     );
     assert_eq!((&**was, &**would), ("010200000000000000", "010300000000000000"));
+
+    // A candidate whose migration traps cannot be compared.
     let refused = differences(&backup, &Tally { migrate: "unreachable", ..same.clone() }).await;
     assert!(matches!(refused, Err(Error::NotActivated(_))), "{refused:?}");
 

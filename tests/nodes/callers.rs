@@ -1,4 +1,6 @@
-//! Clients that have proven their identity with a key.
+//! Tests the rights of authenticated clients at the gateway, with three nodes in memory and the module kv.
+//!
+//! There is no handshake here. `connect_as` hands the gateway the [`Caller`] that a handshake would have proven.
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use tokio::time::sleep;
 
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 
+/// Returns a client with this name and all rights.
 fn caller(name: &str) -> Caller {
     Caller { name: name.to_owned(), ..Caller::node() }
 }
@@ -27,10 +30,12 @@ async fn session_belongs_to_the_client_that_created_it() {
     assert_eq!(billing.call(1, set("a", "1")).await, done());
     billing.disconnect().await;
 
+    // Neither a different client nor an anonymous one can continue the session, even with its secret.
     for thief in [Some(caller("shop")), None] {
         let mut thief = cluster.connect_with(thief).await;
         assert_eq!(rejection(thief.try_resume(&credentials).await), RejectReason::SessionExpired);
     }
+
     let mut billing = cluster.connect_as(caller("billing")).await;
     billing.resume(&credentials).await;
 }
@@ -72,6 +77,7 @@ async fn client_without_a_right_is_refused() {
     reader.create().await;
     assert_eq!(reader.call(1, set("a", "1")).await, Outcome::Forbidden);
     assert!(matches!(query(&mut reader, LINEARIZABLE).await, Outcome::Success { .. }));
+
     let mut writer = cluster.connect_as(Caller { may_query: false, ..caller("writer") }).await;
     writer.create().await;
     assert_eq!(writer.call(1, set("a", "1")).await, done());
@@ -87,6 +93,8 @@ async fn session_with_capabilities_needs_the_right_to_send_commands() {
         matches!(answer, ServerMessage::SessionRejected { message, .. }
             if message.contains("worker may not send commands"))
     };
+
+    // A client that may only query gets no such session.
     let query_only = Caller { may_command: false, ..caller("worker") };
     let mut reader = cluster.connect_as(query_only.clone()).await;
     reader.send(create()).await;
@@ -106,11 +114,14 @@ async fn session_with_capabilities_needs_the_right_to_send_commands() {
     assert!(is_refused(&answer), "{answer:?}");
 }
 
-/// A follower admits its clients of the HTTP API by the list that it has applied.
+/// A follower admits clients of the HTTP API by the list that it has applied, which may be out of date. It then
+/// acts for them at the leader, so the leader must check the key again.
 #[tokio::test(start_paused = true)]
 async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     let cluster = Cluster::start().await;
     cluster.make_leader(1).await;
+
+    // Connects as a node that acts for the client `billing`, which has used the key with this number.
     let connect = async |key| {
         let node = cluster.connect_as(Caller::node()).await;
         for message in (ActingFor { name: "billing".to_owned(), key: Some([key; 32]) }).messages() {
@@ -123,6 +134,7 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     let mut calls = connect(1).await;
     assert!(matches!(query(&mut calls, LINEARIZABLE).await, Outcome::Success { .. }));
 
+    // Revoke key 1 after an idle time. Its open connections lose their access at once.
     sleep(Duration::from_secs(5)).await;
     let leader = &cluster.hosts[&1].group;
     let time_us = || quorate_core::query::meta(&*leader.state().view()).unwrap().time_us;
@@ -136,6 +148,7 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     assert_eq!(stream.frame().await, None);
     assert_eq!(query(&mut calls, LINEARIZABLE).await, Outcome::Forbidden);
 
+    // New connections with that key are refused, by this leader and by the next one.
     for leader in [1, 2] {
         cluster.make_leader(leader).await;
         let mut revoked = connect(1).await;

@@ -1,4 +1,8 @@
-//! The check of the data before an activation, while clients write.
+//! Tests the check of the stored data that precedes an activation, while clients keep writing.
+//!
+//! The leader must not activate a module that cannot read some stored value, even if the value is written after the check
+//! has begun. Three nodes in memory run the module tally, whose commands write values of 8 bytes. The new module either
+//! reads those, or expects 16 bytes and so can read only empty data.
 
 use std::time::Duration;
 
@@ -15,7 +19,13 @@ use tokio::time::{sleep, timeout};
 use crate::memory::{ClientConnection, Cluster};
 use crate::modules::{active_module, at_leader, leader, request};
 
-/// The active module writes values of 8 bytes.
+/// A module that expects values of this size can read those of the active module.
+const COMPATIBLE_BYTES: u32 = 8;
+/// A module that expects values of this size cannot.
+const INCOMPATIBLE_BYTES: u32 = 16;
+
+/// Starts a cluster, and uploads a module that expects values of this size. Returns the cluster, a client with
+/// a session, and the request that would activate the module.
 async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationRequest) {
     let cluster = Cluster::start_with(|_, setup| setup.use_tally()).await;
     let (client, _) = cluster.create_session().await;
@@ -25,6 +35,7 @@ async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationReques
     (cluster, client, activation)
 }
 
+/// Runs the check with all data, and expects it to find nothing.
 async fn assert_passes(manager: &ModuleManager, activation: &ActivationRequest) {
     let data = manager.check(activation, true, &[]).await.unwrap().data.unwrap();
     assert!(data.complete && data.error.is_none(), "{data:?}");
@@ -32,7 +43,7 @@ async fn assert_passes(manager: &ModuleManager, activation: &ActivationRequest) 
 
 #[tokio::test(start_paused = true)]
 async fn value_that_arrives_after_the_check_refuses_the_activation() {
-    let (cluster, mut client, activation) = start(16).await;
+    let (cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     let manager = at_leader(&cluster).await;
     assert_passes(&manager, &activation).await;
     client.call(1, b"a".to_vec()).await;
@@ -41,9 +52,10 @@ async fn value_that_arrives_after_the_check_refuses_the_activation() {
     assert!(matches!(client.call(2, b"a".to_vec()).await, Outcome::Success { .. }));
 }
 
+/// A *hold* makes the gateway keep back all proposals, so that one operation can go first. It expires after 10 s.
 #[tokio::test(start_paused = true)]
 async fn hold_keeps_commands_behind_its_operation_and_ends_by_itself() {
-    let (cluster, mut client, activation) = start(8).await;
+    let (cluster, mut client, activation) = start(COMPATIBLE_BYTES).await;
     let host = leader(&cluster).await;
     let gateway = host.group.gateway();
     let remove = Operation::RemoveModule { hash: activation.hash };
@@ -65,7 +77,7 @@ async fn hold_keeps_commands_behind_its_operation_and_ends_by_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn readable_values_that_arrive_during_the_check_pass() {
-    let (cluster, mut client, activation) = start(8).await;
+    let (cluster, mut client, activation) = start(COMPATIBLE_BYTES).await;
     let manager = at_leader(&cluster).await;
     assert_passes(&manager, &activation).await;
     let write = async {
@@ -81,9 +93,11 @@ async fn readable_values_that_arrive_during_the_check_pass() {
 
 #[tokio::test(start_paused = true)]
 async fn next_leader_checks_the_data_again() {
-    let (mut cluster, mut client, activation) = start(16).await;
+    let (mut cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     assert_passes(&at_leader(&cluster).await, &activation).await;
     client.call(1, b"a".to_vec()).await;
+
+    // The value is unreadable, and the check that has passed must not count after a restart of the leader.
     let old_leader = cluster.leader().await;
     let disk = cluster.stop_node(old_leader).await;
     cluster.start_node(old_leader, disk).await;
@@ -93,7 +107,7 @@ async fn next_leader_checks_the_data_again() {
 
 #[tokio::test(start_paused = true)]
 async fn skipped_check_lets_the_activation_through() {
-    let (cluster, mut client, activation) = start(16).await;
+    let (cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     client.call(1, b"a".to_vec()).await;
     let manager = at_leader(&cluster).await;
     assert_eq!(manager.check(&activation, false, &[]).await.unwrap().data, None);
@@ -104,11 +118,12 @@ async fn skipped_check_lets_the_activation_through() {
 /// random times. Returns true if version 2 has become active.
 async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
     let mut random = ChaCha12Rng::seed_from_u64(seed);
-    let [write_after, kill_after] =
-        [100, 200].map(|most| Duration::from_millis(random.next_u64() % most));
+    let write_after = Duration::from_millis(random.next_u64() % 100);
+    let kill_after = Duration::from_millis(random.next_u64() % 200);
+
     let mut cluster = Cluster::start_with_latency(seed, |_, setup| setup.use_tally()).await;
     let (client, session) = cluster.create_session().await;
-    let code = Tally { value_bytes: Some(16), ..Tally::new(2, 1) }.wasm();
+    let code = Tally { value_bytes: Some(INCOMPATIBLE_BYTES), ..Tally::new(2, 1) }.wasm();
     let activation = request(hash_of(&code));
     let first_leader = cluster.leader().await;
     let manager = at_leader(&cluster).await;
@@ -121,6 +136,8 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
     let deploy = manager.check_and_activate(&activation, &[]);
     let is_interrupted = timeout(kill_after, async { tokio::join!(deploy, write) }).await.is_err();
     drop(manager);
+
+    // The time was up first: kill the leader, and repeat the deployment at the next one.
     if is_interrupted {
         let disk = cluster.kill_node(first_leader).await;
         cluster.new_leader(first_leader).await;
@@ -130,7 +147,8 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
         }
     }
 
-    // A repeated command gets its first response, which names the version that has run it.
+    // Version 2 may be active only if the write came after its activation. A repeated command gets its first
+    // response, which names the version that has run it.
     let outcome = cluster.resume(&session).await.call(1, b"a".to_vec()).await;
     let is_active = active_module(leader(&cluster).await) == activation.hash;
     let version = if is_active { 2 } else { 1 };
@@ -146,5 +164,6 @@ async fn no_unchecked_write_precedes_an_activation() {
     for seed in 0..RACES {
         activations += u64::from(race_of_a_write_and_a_deployment(seed).await);
     }
+    // Both orders must have occurred, or the races have shown nothing.
     assert!((1..RACES).contains(&activations), "{activations} activations have won the race");
 }

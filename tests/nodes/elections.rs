@@ -1,4 +1,8 @@
-//! A killed leader is replaced at once, and a healthy one stays.
+//! Tests fast failover: a killed leader is replaced at once, and a healthy one is never deposed by mistake.
+//!
+//! When a leader's process ends, its port refuses connections. The followers notice that, ask each other with the call
+//! `LeaderLoss`, and elect a successor without waiting for the leader's lease of 1 s. A firewall looks the same to a single
+//! follower, and must not cause an election. The nodes are in memory, and time is virtual.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use std::time::Duration;
@@ -14,7 +18,7 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 /// Longer than any election.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Starts a cluster that node 1 leads.
+/// Starts an idle cluster with this many voters, which node 1 leads.
 async fn start(voters: u64) -> Cluster {
     let mut cluster = Cluster::start().await;
     while (cluster.hosts.len() as u64) < voters {
@@ -30,26 +34,29 @@ async fn start(voters: u64) -> Cluster {
     cluster
 }
 
+/// Returns the highest term that any running node has.
 fn term(cluster: &Cluster) -> u64 {
     cluster.hosts.values().map(|host| host.group.consensus().status().term).max().unwrap()
 }
 
 /// Kills node 1, and checks that a single election follows. Returns the new leader, and the time until it served.
 async fn kill_leader(cluster: &mut Cluster) -> (u64, Duration) {
-    let (before, began) = (term(cluster), Instant::now());
+    let term_before = term(cluster);
+    let began = Instant::now();
     cluster.kill_node(1).await;
-    let replaced = (cluster.new_leader(1).await, began.elapsed());
+    let successor = cluster.new_leader(1).await;
+    let took = began.elapsed();
     sleep(SETTLE_TIME).await;
-    assert_eq!(term(cluster), before + 1);
-    replaced
+    assert_eq!(term(cluster), term_before + 1);
+    (successor, took)
 }
 
-/// Checks that node 1 still leads in the term `before`, also after the network has healed.
-async fn assert_leader_stays(cluster: &Cluster, before: u64) {
+/// Checks that node 1 still leads in the term `term_before`, also after the network has healed.
+async fn assert_leader_stays(cluster: &Cluster, term_before: u64) {
     sleep(SETTLE_TIME).await;
     cluster.network.heal();
     sleep(SETTLE_TIME).await;
-    assert_eq!((cluster.leader().await, term(cluster)), (1, before));
+    assert_eq!((cluster.leader().await, term(cluster)), (1, term_before));
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,7 +96,7 @@ async fn drained_follower_does_not_replace_a_killed_leader() {
     assert!(next == 3 && took < AT_ONCE, "node {next} after {took:?}");
 }
 
-/// Release 0.1.2 refuses the call. The election timeout is at least 1.75 s.
+/// Release 0.1.2 refuses the call `LeaderLoss`. Its nodes are still faster than the election timeout of at least 1.75 s.
 #[tokio::test(start_paused = true)]
 async fn older_nodes_replace_a_killed_leader_after_its_lease() {
     let mut cluster = start(3).await;
@@ -98,7 +105,8 @@ async fn older_nodes_replace_a_killed_leader_after_its_lease() {
     assert!(took > AT_ONCE && took < Duration::from_millis(1500), "{took:?}");
 }
 
-/// After the lease, a vote takes longer than the next voter waits. It must not begin a second election.
+/// With slow disks, a vote takes longer than the next voter in line waits for its turn. That voter must not start a
+/// second election.
 #[tokio::test(start_paused = true)]
 async fn slow_disks_need_one_election_after_a_kill() {
     for lost_calls in [None, Some(Kind::LeaderLoss)] {
@@ -115,7 +123,7 @@ async fn slow_disks_need_one_election_after_a_kill() {
 #[tokio::test(start_paused = true)]
 async fn broken_connections_do_not_depose_a_leader_with_a_slow_disk() {
     let cluster = start(3).await;
-    let before = term(&cluster);
+    let term_before = term(&cluster);
     let (mut client, _) = cluster.create_session().await;
     let sync = Duration::from_millis(500);
     cluster.hosts[&1].driver.slow_disk(sync..=sync);
@@ -123,21 +131,22 @@ async fn broken_connections_do_not_depose_a_leader_with_a_slow_disk() {
         cluster.network.break_connections(|_, _| true);
         assert_eq!(client.call(request, set("a", "1")).await, done());
     }
-    assert_leader_stays(&cluster, before).await;
+    assert_leader_stays(&cluster, term_before).await;
 }
 
 /// Each follower gets its turn, so an earlier suspicion must not count later.
 #[tokio::test(start_paused = true)]
 async fn firewall_of_a_minority_does_not_depose_the_leader() {
+    // The size of the cluster, and the groups of followers that are cut off from the leader, one group at a time.
     for (voters, minorities) in [(3, [&[2][..], &[3]]), (5, [&[2, 3][..], &[4, 5]])] {
         let cluster = start(voters).await;
-        let before = term(&cluster);
+        let term_before = term(&cluster);
         for minority in minorities {
             for follower in minority {
                 cluster.network.refuse(*follower, 1);
                 cluster.network.refuse(1, *follower);
             }
-            assert_leader_stays(&cluster, before).await;
+            assert_leader_stays(&cluster, term_before).await;
         }
         assert!(cluster.network.calls(Kind::LeaderLoss) > 0);
     }
@@ -146,24 +155,24 @@ async fn firewall_of_a_minority_does_not_depose_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn leader_with_a_closed_port_stays_while_its_entries_reach_a_majority() {
     let cluster = start(3).await;
-    let before = term(&cluster);
+    let term_before = term(&cluster);
     for (from, to) in [(2, 1), (3, 1), (1, 2)] {
         cluster.network.refuse(from, to);
     }
-    assert_leader_stays(&cluster, before).await;
+    assert_leader_stays(&cluster, term_before).await;
     assert!(cluster.network.calls(Kind::LeaderLoss) > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn follower_that_restarts_or_is_cut_off_does_not_depose_the_leader() {
     let mut cluster = start(3).await;
-    let before = term(&cluster);
+    let term_before = term(&cluster);
     let disk = cluster.stop_node(2).await;
     cluster.start_node(2, disk).await;
-    assert_leader_stays(&cluster, before).await;
+    assert_leader_stays(&cluster, term_before).await;
     cluster.network.isolate(3);
     cluster.network.break_connections(|_, _| true);
-    assert_leader_stays(&cluster, before).await;
+    assert_leader_stays(&cluster, term_before).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,14 +182,20 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
     let mut client = cluster.connect().await;
     client.create_with([1; 16], TIMEOUT_MS).await;
     cluster.wait_until_equal().await;
+
+    // The followers think that node 1 is dead, and elect node 2 while the lease of node 1 still runs.
     for follower in [2, 3] {
         cluster.network.refuse(follower, 1);
         cluster.network.refuse(1, follower);
     }
     sleep(Duration::from_millis(600)).await;
     wait_until("node 2 serves", || cluster.hosts[&2].is_serving()).await;
+
+    // Node 1 still answers a keep-alive.
     client.send(ClientMessage::KeepAlive { timestamp: 1 }).await;
     assert!(matches!(client.next().await, ServerMessage::KeepAliveResponse { timestamp: 1 }));
+
+    // So node 2 must keep the session for a whole timeout from now, and expire it only later.
     sleep(Duration::from_millis(TIMEOUT_MS.into())).await;
     assert_eq!(cluster.hosts[&2].sessions().await.len(), 1);
     sleep(SETTLE_TIME).await;

@@ -1,4 +1,7 @@
-//! Nodes with `cluster.form = false`, which form a cluster only by a command.
+//! Tests nodes with `cluster.form = false`, which form a new cluster only when an operator runs `quorate cluster form`.
+//!
+//! The setting keeps nodes that have lost their disks from starting a second, empty cluster. The nodes are in memory, and
+//! time is virtual.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use quorate_storage::memory_disk::MemoryDisk;
 use crate::forks::save_snapshot;
 use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
 
-/// Starts nodes without data, of which `may_form` would form a cluster by themselves.
+/// Starts nodes without data. Those in `may_form` have `cluster.form = true`.
 async fn start(nodes: &[NodeId], may_form: &'static [NodeId]) -> Cluster {
     let mut cluster =
         Cluster::new(move |node, setup| setup.settings.may_form = may_form.contains(&node));
@@ -22,10 +25,12 @@ async fn start(nodes: &[NodeId], may_form: &'static [NodeId]) -> Cluster {
     cluster
 }
 
+/// Sends `quorate cluster form` to a node. Returns false if the node belongs to a cluster already.
 async fn form(cluster: &Cluster, node: NodeId) -> Result<bool, Obstacle> {
     cluster.hosts[&node].group.formation().command().await
 }
 
+/// Waits for a minute, and checks that no node has a cluster id.
 async fn assert_no_cluster(cluster: &Cluster) {
     tokio::time::sleep(Duration::from_secs(60)).await;
     for (node, host) in &cluster.hosts {
@@ -33,6 +38,7 @@ async fn assert_no_cluster(cluster: &Cluster) {
     }
 }
 
+/// Configures node 1 as the only founder.
 fn alone(setup: &mut NodeSetup) {
     setup.settings.peers.retain(|node, _| *node == 1);
 }
@@ -53,10 +59,14 @@ async fn any_one_node_passes_the_command_on_and_a_repeat_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn refused_command_leaves_no_permission() {
     let mut cluster = start(&[1, 2], &[]).await;
+
+    // Node 3 is not running yet.
     for asked in [1, 2] {
         let refusal = form(&cluster, asked).await.unwrap_err();
         assert!(matches!(&refusal, Obstacle::Waiting(why) if why.contains("node 3")), "{refusal}");
     }
+
+    // When it starts, the refused commands have no effect.
     cluster.start_node(3, MemoryDisk::new()).await;
     assert_no_cluster(&cluster).await;
 }
@@ -74,6 +84,8 @@ async fn lost_disks_give_no_second_cluster() {
     form(&cluster, 1).await.unwrap();
     cluster.wait_for_members(&[1, 2, 3]).await;
     cluster.wait_until_equal().await;
+
+    // Two nodes lose their disks. Node 3 still has the cluster, so the command is refused.
     for node in [1, 2] {
         cluster.kill_node(node).await;
         cluster.start_node(node, MemoryDisk::new()).await;
@@ -81,6 +93,8 @@ async fn lost_disks_give_no_second_cluster() {
     for asked in [1, 2] {
         assert!(matches!(form(&cluster, asked).await, Err(Obstacle::Cluster(_))));
     }
+
+    // When all data is gone, the nodes wait, and the command works again.
     cluster.kill_node(3).await;
     cluster.start_node(3, MemoryDisk::new()).await;
     assert_no_cluster(&cluster).await;
@@ -96,6 +110,8 @@ async fn founders_without_data_listen_for_the_members_that_joined_later() {
         cluster.join(None).await;
         cluster.join(None).await;
         cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
+
+        // All three founders lose their disks. Nodes 4 and 5 are not in their configuration, but keep calling them.
         for node in [1, 2, 3] {
             cluster.kill_node(node).await;
         }
@@ -118,6 +134,7 @@ async fn single_node_waits_too_and_listens_for_its_old_cluster() {
     cluster.join(None).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
 
+    // The founder loses its disk, and hears from the two members that have joined it.
     cluster.kill_node(1).await;
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     assert!(form(&cluster, 1).await.is_err());
@@ -133,15 +150,20 @@ async fn directory_in_which_a_node_has_waited_counts_as_empty() {
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let snapshot = save_snapshot(&old).await;
 
+    // Two nodes wait for the command, and leave their files behind.
     let mut cluster = start(&[1, 2], &[]).await;
-    let (first, second) = (cluster.stop_node(1).await, cluster.kill_node(2).await);
+    let first = cluster.stop_node(1).await;
+    let second = cluster.kill_node(2).await;
+
+    // The first directory accepts a restore, but only once.
     let driver = Driver::simulation(1001, 0);
     restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
-    // Now the directory has data.
     assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());
     cluster.start_node(1, first).await;
     let consensus = cluster.hosts[&1].group.consensus();
     wait_until("the node has an address", || !consensus.members()[&1].raft.is_empty()).await;
+
+    // The second directory accepts a join.
     let token = cluster.invite(None).await;
     let node = token.node;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);

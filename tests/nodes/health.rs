@@ -1,4 +1,7 @@
-//! A node judges its health by its recent contacts.
+//! Tests a node's verdict on its own health, which must come from recent contact with the others.
+//!
+//! The leader that Raft remembers proves nothing: a node that is cut off still knows it. Some tests also cover drained
+//! leaders and stalled streams of appends. The nodes are in memory with the module kv, and time is virtual.
 
 use std::time::Duration;
 
@@ -7,12 +10,15 @@ use tokio::time::sleep;
 
 use crate::memory::{Cluster, Host, NODES, done, set, wait_until};
 
+/// Returns true if the node reports this problem, and neither its health nor its metrics name a leader.
 fn has_problem(host: &Host, expected: &str) -> bool {
     let health = host.group.health();
-    let gauges = [&host.metrics.has_leader, &host.metrics.is_leader].map(|gauge| gauge.get());
-    health.leader.is_none() && health.problem.as_deref() == Some(expected) && gauges == [0, 0]
+    let metrics_name_no_leader =
+        host.metrics.has_leader.get() == 0 && host.metrics.is_leader.get() == 0;
+    health.leader.is_none() && health.problem.as_deref() == Some(expected) && metrics_name_no_leader
 }
 
+/// Waits until each node has no problem, knows a leader, and hears from all voters.
 async fn wait_until_healthy(cluster: &Cluster) {
     let is_healthy = |host: &Host| {
         let all_answer = host.metrics.voters_answering.get() == cluster.hosts.len() as i64;
@@ -46,6 +52,8 @@ async fn restarted_node_does_not_believe_in_the_leader_that_it_remembers() {
     for node in (1..=NODES).filter(|node| *node != follower) {
         cluster.kill_node(node).await;
     }
+
+    // Alone, it is unhealthy from the first moment on, for all of ten seconds.
     cluster.start_node(follower, disk).await;
     for _ in 0..100 {
         assert!(has_problem(&cluster.hosts[&follower], "no majority: 1 of 3 voters answer"));
@@ -60,6 +68,8 @@ async fn heartbeats_of_a_leader_without_a_majority_do_not_make_a_follower_health
     cluster.join(None).await;
     cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
     wait_until_healthy(&cluster).await;
+
+    // Only the leader and one follower are left.
     let leader = cluster.leader().await;
     let left = [leader, cluster.follower(leader)];
     for node in (1..=5).filter(|node| !left.contains(node)) {
@@ -77,10 +87,11 @@ async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader(
     let (mut client, _) = cluster.create_session().await;
     for number in 1..=5 {
         assert_eq!(client.call(number, set("a", &number.to_string())).await, done());
-        let acknowledged = cluster.hosts[&leader].state().0;
+        let (acknowledged, _) = cluster.hosts[&leader].state();
         follower.group.catch_up().await.unwrap();
         assert!(follower.state().0 >= acknowledged);
     }
+
     // A leader of an older release does not know the call.
     cluster.network.lose_calls(Some(Kind::ReadIndex));
     assert_eq!(follower.group.catch_up().await.unwrap_err().leader, Some(leader));
@@ -103,6 +114,8 @@ async fn drained_leader_that_is_cut_off_keeps_running() {
 async fn drained_leader_waits_until_its_only_successor_has_the_log() {
     let mut cluster = Cluster::start().await;
     cluster.make_leader(1).await;
+
+    // Node 2 misses an entry. Then node 3 dies, so node 2 is the only possible successor.
     cluster.network.isolate(2);
     drop(cluster.create_session().await);
     cluster.kill_node(3).await;
@@ -110,11 +123,14 @@ async fn drained_leader_waits_until_its_only_successor_has_the_log() {
     // Node 3 stops counting as answering, and the open stream of appends to node 2 ends.
     sleep(Duration::from_secs(10)).await;
     cluster.network.heal();
+
+    // While node 2 gets no entries, the drained leader neither hands over nor stops.
     let members = cluster.hosts[&1].group.members().clone();
     members.set_drained(true);
     sleep(Duration::from_secs(20)).await;
     assert!(!cluster.hosts[&1].has_failed());
     assert_eq!(members.make_leader(2).await.unwrap_err().code(), "cannot-lead");
+
     cluster.network.lose_calls(None);
     assert_eq!(cluster.new_leader(1).await, 2);
 }
@@ -152,12 +168,15 @@ async fn leader_that_refuses_new_sessions_is_unhealthy_and_still_leads() {
         let set = [("sessions-max".to_owned(), sessions)].into();
         host.group.set_limits(quorate_admin_api::LimitChanges { set }).await.unwrap();
     };
+
+    // The one session uses up the limit. Its client is still served.
     set_limit(1).await;
     wait_until("the metric shows it", || host.metrics.refuses_clients.get() == 1).await;
     let health = host.group.health();
     assert!(health.problem.unwrap().contains("sessions-max"));
     assert_eq!(health.leader, Some(leader));
     assert_eq!(client.call(1, set("a", "1")).await, done());
+
     set_limit(2).await;
     wait_until_healthy(&cluster).await;
 }
@@ -189,6 +208,7 @@ async fn follower_that_gets_only_heartbeats_is_unhealthy_until_it_catches_up() {
     sleep(Duration::from_secs(20)).await;
     assert_eq!(group.health().problem, None);
 
+    // The open stream of appends stalls, and no new one can be opened.
     cluster.network.stall_streams(follower);
     assert_eq!(client.call(1, set("a", "1")).await, done());
     cluster.network.lose_calls(Some(Kind::AppendStream));
@@ -210,6 +230,8 @@ async fn drained_leader_serves_again_if_its_successor_does_not_take_over() {
     let leader = cluster.leader().await;
     let host = &cluster.hosts[&leader];
     let term = host.group.consensus().status().term;
+
+    // The successor never learns that it should take over.
     cluster.network.lose_calls(Some(Kind::Transfer));
     host.group.members().set_drained(true);
     let has_new_term = || host.group.consensus().status().term > term;
@@ -218,6 +240,7 @@ async fn drained_leader_serves_again_if_its_successor_does_not_take_over() {
     assert_eq!(client.call(1, set("a", "1")).await, done());
     sleep(Duration::from_secs(20)).await;
     assert!(!host.has_failed());
+
     cluster.network.lose_calls(None);
     cluster.new_leader(leader).await;
 }

@@ -1,4 +1,7 @@
-//! Live queries, through the HTTP API of nodes in memory.
+//! Tests live queries, through the HTTP API of three nodes in memory.
+//!
+//! The module is till (`tests/src/till.rs`), which keeps a number for each letter: the command `c` increments the number
+//! `c`, and the query `c` reads it. That file lists the special letters, such as `l` for a large answer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +31,7 @@ mod visitors;
 
 type Events = quorate_tests::events::Events<DuplexStream>;
 
+/// The header of a test user.
 const ANN: &str = "Authorization: Bearer dev:ann\r\n";
 const LIVE_QUERIES_MAX: usize = 70;
 const VISITORS_MAX: usize = 100;
@@ -42,7 +46,7 @@ pub(crate) async fn start(for_users: bool) -> Cluster {
     .await
 }
 
-/// Returns the index of the command.
+/// Sends the command with this letter, and returns the index of its entry.
 async fn call(cluster: &Cluster, letter: &str) -> u64 {
     crate::backups::call(cluster, format!("{letter:?}").as_bytes()).await
 }
@@ -64,9 +68,11 @@ impl quorate_client::Transport for NoNetwork {
     }
 }
 
+/// The HTTP API of one node. It cannot connect to the leader, so it serves only what the node answers itself.
 struct Api {
     api: SimulatedApi,
     stop: watch::Sender<bool>,
+    /// Clearing this removes all clients from the list of the node.
     accepts_clients: Arc<AtomicBool>,
     clients_changed: watch::Sender<()>,
 }
@@ -77,8 +83,10 @@ impl Api {
         let accepts = Arc::clone(&accepts_clients);
         let clients_changed = watch::Sender::new(());
         let (api, stop) = host.http_api(Arc::new(NoNetwork), |options| {
-            options.clients =
-                Arc::new(move |_| accepts.load(Ordering::Relaxed).then_some(None).ok_or("removed"));
+            options.clients = Arc::new(move |_| {
+                let is_listed = accepts.load(Ordering::Relaxed);
+                if is_listed { Ok(None) } else { Err("removed") }
+            });
             options.clients_changed = clients_changed.subscribe();
             options.limits = ApiLimits::new(16).with_visitors(VISITORS_MAX);
             options.users.accepts_visitors = true;
@@ -87,6 +95,7 @@ impl Api {
         Self { api, stop, accepts_clients, clients_changed }
     }
 
+    /// Sends a POST request, and reads the head of the response.
     async fn open(&self, path: &str, headers: &str, body: &str) -> Events {
         let (client, server) = tokio::io::duplex(16 << 10);
         tokio::spawn(self.api.clone().serve(Box::new(server)));
@@ -107,6 +116,7 @@ fn ending(event: &Event) -> (&str, Option<u64>) {
     (&event.kind, event.data["status"].as_u64())
 }
 
+/// Subscribes to queries as a client, directly at the node and without HTTP.
 fn subscribe(host: &Host, payloads: impl Iterator<Item = String>) -> Subscription {
     let payloads = payloads.map(|text| format!("{text:?}").into_bytes()).enumerate().collect();
     let share = Share::of_client(host.driver.now());
@@ -130,7 +140,8 @@ async fn query_runs_again_only_when_a_key_that_it_has_read_changes() {
     let index = call(&cluster, "c").await;
     assert_eq!(events.next().await.unwrap(), Event { kind: String::new(), index, data: json!(1) });
 
-    let (index, silent_since) = (call(&cluster, "d").await, Instant::now());
+    let index = call(&cluster, "d").await;
+    let silent_since = Instant::now();
     let comment = events.next_or_comment().await.unwrap().unwrap();
     assert!(comment.kind == "comment" && comment.index >= index, "{comment:?} {index}");
     assert!(silent_since.elapsed() < Duration::from_secs(5));
@@ -177,8 +188,9 @@ async fn node_that_is_cut_off_ends_its_streams_and_the_others_go_on() {
         let leader = cluster.leader().await;
         let cut = if cuts_leader { leader } else { cluster.follower(leader) };
         let apis = [cut, cluster.follower(cut)].map(|node| Api::of(&cluster.hosts[&node]));
-        let (mut ended, mut other) =
-            (apis[0].watch("c", "").await.0, apis[1].watch("c", "").await.0);
+        let mut ended = apis[0].watch("c", "").await.0;
+        let mut other = apis[1].watch("c", "").await.0;
+
         cluster.network.isolate(cut);
         let cut_at = Instant::now();
         assert_eq!(ending(&ended.next().await.unwrap()), ("end", Some(503)));
@@ -201,6 +213,8 @@ async fn change_within_a_snapshot_arrives() {
     let node = cluster.follower(leader);
     let subscription = subscribe(&cluster.hosts[&node], ["c".to_owned()].into_iter());
     assert_eq!(next_answer(&subscription).await, Outcome::Success { payload: b"0".into() });
+
+    // The node misses a change, and so many later entries that it needs a snapshot.
     cluster.network.isolate(node);
     let index = call(&cluster, "c").await;
     for _ in 0..80 {
@@ -221,6 +235,8 @@ async fn streams_follow_a_deployment_and_a_rollback() {
     assert_eq!(api.open("/v1/live/c", ANN, "").await.status, 403);
     let mut user = api.open("/v1/live", ANN, r#"{"x":"c"}"#).await;
     assert_eq!(user.next().await.unwrap().data["x"]["problem"]["status"], 403);
+
+    // The new module is open to users, and the old one is not.
     deploy(&cluster, &till(true)).await;
     assert_eq!(user.next().await.unwrap().data["x"]["answer"], 0);
     deploy(&cluster, &till(false)).await;
@@ -263,10 +279,14 @@ async fn requests_beyond_the_limits_are_refused() {
         Value::Object((0..count).map(|n| (n.to_string(), json!("c"))).collect::<Map<_, _>>())
             .to_string()
     };
+
+    // A stream has 1 to 64 queries.
     for body in [&queries(65), "{}", "[]", ""] {
         assert_eq!(api.open("/v1/live", "", body).await.status, 400, "{body}");
     }
     assert_eq!(api.open("/v1/live", ANN, &queries(64)).await.status, 503);
+
+    // The node has room for `LIVE_QUERIES_MAX` queries, until a stream is closed.
     let full = api.open("/v1/live", "", &queries(64)).await;
     let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 63)).await;
     assert_eq!(refused.problem().await.unwrap()["type"], "urn:quorate:too-many-live-queries");
@@ -274,6 +294,7 @@ async fn requests_beyond_the_limits_are_refused() {
     sleep(Duration::from_millis(100)).await;
     assert_eq!(api.open("/v1/live", "", &queries(64)).await.status, 200);
 
+    // A user has at most eight streams.
     let mut of_ann = Vec::new();
     for _ in 0..8 {
         of_ann.push(api.watch("c", ANN).await);
@@ -318,7 +339,8 @@ async fn user_has_a_share_of_the_memory() {
         let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };
-    let (ann, bob) = (Share::of_user(host.driver.now()), Share::of_user(host.driver.now()));
+    let ann = Share::of_user(host.driver.now());
+    let bob = Share::of_user(host.driver.now());
     let unread = large(&ann, 60);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(large(&ann, 8).next().await.unwrap_err(), End::NoMemory);
@@ -341,7 +363,8 @@ async fn token_that_is_meant_for_a_user_never_makes_a_client() {
 async fn stream_ends_when_its_client_is_removed_or_the_node_stops() {
     let cluster = start(true).await;
     let api = Api::of(follower(&cluster).await);
-    let (mut client, mut user) = (api.watch("c", "").await.0, api.watch("c", ANN).await.0);
+    let mut client = api.watch("c", "").await.0;
+    let mut user = api.watch("c", ANN).await.0;
     api.accepts_clients.store(false, Ordering::Relaxed);
     api.clients_changed.send_replace(());
     assert_eq!(ending(&client.next().await.unwrap()), ("end", Some(401)));
@@ -354,14 +377,16 @@ async fn node_without_a_majority_says_so_at_once() {
     let cluster = start(true).await;
     let node = cluster.follower(cluster.leader().await);
     let host = &cluster.hosts[&node];
-    let (api, lost) = (Api::of(host), host.group.lost_majority());
+    let api = Api::of(host);
+    let lost = host.group.lost_majority();
     wait_until("the node has the module", || host.group.health().leader.is_some()).await;
     cluster.network.isolate(node);
     wait_until("the majority is lost", || lost.borrow().is_some()).await;
     for path in ["/v1/call/c", "/v1/query/c", "/v1/live/c", "/v1/stream"] {
         let (mut client, server) = tokio::io::duplex(16 << 10);
         tokio::spawn(api.api.clone().serve(Box::new(server)));
-        let (began, mut response) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut response = String::new();
         let request = format!("POST {path} HTTP/1.0\r\nhost: localhost\r\n\r\n");
         client.write_all(request.as_bytes()).await.unwrap();
         client.read_to_string(&mut response).await.unwrap();

@@ -1,4 +1,7 @@
-//! A cluster that has lost committed entries, because a voter has returned with an older copy of its disk.
+//! Tests a cluster that has lost committed entries, because a voter has returned with an older copy of its disk.
+//!
+//! Raft cannot prevent that loss. But a node that still has the entries must notice it, and must stop instead of
+//! overwriting them. The three nodes are in memory, with the module kv.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +21,21 @@ enum LostTerm {
     Next,
 }
 
-/// Lets nodes 2 and 3 go on without a command that nodes 1 and 2 had acknowledged, and write `later_commands`.
-/// Returns them, and the disk of node 1.
+/// Makes nodes 2 and 3 lose commands that nodes 1 and 2 have acknowledged, and then write `later_commands` others.
+///
+/// Returns the cluster of these two nodes, and the disk of node 1, which has all acknowledged commands.
 async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, MemoryDisk) {
     let mut cluster = Cluster::start().await;
     cluster.make_leader(if lost_term == LostTerm::Same { 1 } else { 2 }).await;
     // A repair reads the members from the state, which is flushed after 5 s.
     tokio::time::sleep(Duration::from_secs(6)).await;
     cluster.wait_until_equal().await;
+
+    // Node 3 stops, and the disk of node 2 is copied.
     let absent = cluster.stop_node(3).await;
     let older_copy = cluster.hosts[&2].disk.copy();
+
+    // Nodes 1 and 2 acknowledge commands, and are killed.
     cluster.make_leader(1).await;
     let (mut client, _) = cluster.create_session().await;
     for number in 1..=5 {
@@ -36,6 +44,7 @@ async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, Mem
     let complete = cluster.kill_node(1).await;
     cluster.kill_node(2).await;
 
+    // Node 2 returns with the copy. Together with node 3, it is a majority that lacks these commands.
     cluster.start_node(2, older_copy).await;
     cluster.start_node(3, absent).await;
     let (mut client, _) = cluster.create_session().await;
@@ -67,6 +76,7 @@ async fn node_keeps_lost_entries_until_a_repair_begins_a_cluster_with_them() {
     let error = cluster.try_start_node(1, complete.clone(), |_| ()).await.unwrap_err();
     assert!(matches!(error, StartError::EntriesLost(_)) && error.needs_operator(), "{error}");
 
+    // The operator stops the others, and makes node 1 a new cluster, as `quorate repair quorum` does.
     cluster.stop_node(2).await;
     cluster.stop_node(3).await;
     let survivor = Survivor::inspect(Arc::new(complete.clone()), Driver::simulation(1001, 0));

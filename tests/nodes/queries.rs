@@ -1,4 +1,5 @@
-//! Queries at a leader that was replaced, and the limit on the number of running queries.
+//! Tests queries at nodes in memory: at a leader that was replaced, beyond the limit on running queries, and those that
+//! wait for a later entry.
 
 use crate::memory;
 
@@ -86,17 +87,22 @@ async fn waiting_query_ends_with_the_next_entry_and_also_without_one() {
     let mut reader = cluster.connect().await;
     let host = &cluster.hosts[&cluster.leader().await];
     let applied = || host.group.state().view().applied_index();
-    // Returns the virtual time until the answer.
+    // Sends the reserved query that waits for an entry after `index`. Returns the virtual milliseconds until its answer.
     let mut wait = async |index: u64| {
-        let (began, consistency) = (Instant::now(), Consistency::Linearizable);
+        let began = Instant::now();
+        let consistency = Consistency::Linearizable;
         let payload = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
         reader.send(ClientMessage::Query { correlation: 1, consistency, payload }).await;
         assert_eq!(reader.answer().await.1, Outcome::Success { payload: b"null".to_vec() });
         began.elapsed().as_millis()
     };
+
+    // In an idle cluster, the query times out. With any other index than the newest one, it ends at once.
     sleep(Duration::from_secs(3)).await;
     assert!((500..=700).contains(&wait(applied()).await));
     assert!(wait(applied() - 1).await < 50 && wait(u64::MAX).await < 50);
+
+    // A command ends the wait.
     let write = async {
         sleep(Duration::from_millis(220)).await;
         assert_eq!(writer.call(1, set("a", "1")).await, done());

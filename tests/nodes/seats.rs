@@ -1,4 +1,10 @@
-//! Nodes that lose their data, and take their seat again.
+//! Tests seats: a node that has lost its disk replaces itself, without an operator.
+//!
+//! A seat is a stable number in a node's configuration. An empty node asks the leader for the next id of its seat. It gets
+//! one after the former node has been silent for 30 s. The id modulo 1,000 is the seat, so node 2 is followed by node 1002.
+//! Until it has an id, a node runs under the number of its seat. Then it restarts, copies the data, and takes over the vote.
+//!
+//! The nodes are in memory with the module kv, and time is virtual.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +24,7 @@ use crate::memory::start::settings;
 use crate::memory::{Cluster, NODES, NodeSetup, done, get, set, value, wait_until};
 
 /// Longer than a node must be silent to lose its seat.
-const LONG: Duration = Duration::from_secs(40);
+const LONG_SILENCE: Duration = Duration::from_secs(40);
 
 /// Starts three seats, with a key in their data and node 1 as the leader.
 async fn start() -> Cluster {
@@ -33,36 +39,40 @@ async fn start() -> Cluster {
     cluster
 }
 
+/// Kills a node, and starts an empty one in its seat.
 async fn wipe(cluster: &mut Cluster, node: NodeId) {
     cluster.kill_node(node).await;
     cluster.start_node(seat_of(node), MemoryDisk::new()).await;
 }
 
+/// Returns true if the empty node in a seat has got its new id.
 fn is_admitted(cluster: &Cluster, seat: u64) -> bool {
     cluster.hosts[&seat].group.formation().admitted().now_or_never().is_some()
 }
 
-/// Waits until the node in a seat has got an id, and stops it.
+/// Waits until the empty node in a seat has got an id, and stops it. Returns the id and the disk.
 async fn admission(cluster: &mut Cluster, seat: u64) -> (NodeId, MemoryDisk) {
     wait_until("the node gets an id", || is_admitted(cluster, seat)).await;
     let disk = cluster.stop_node(seat).await;
     (id_in_seat(&disk, seat).unwrap(), disk)
 }
 
+/// Waits until the empty node in a seat has got an id, and restarts it under that id, as `quorate serve` does.
 async fn take_seat(cluster: &mut Cluster, seat: u64) -> NodeId {
     let (node, disk) = admission(cluster, seat).await;
     cluster.start_node(node, disk).await;
     node
 }
 
-/// Checks that the node in a seat keeps waiting, and says why.
+/// Checks that the empty node in a seat gets no id, and that its health names the reason `why`.
 async fn assert_waits(cluster: &Cluster, seat: u64, why: &str) {
-    sleep(LONG).await;
+    sleep(LONG_SILENCE).await;
     assert!(!is_admitted(cluster, seat));
     let problem = cluster.hosts[&seat].group.health().problem.unwrap();
     assert!(problem.contains(why), "{problem}");
 }
 
+/// Makes the node the leader, and reads the key that [`start`] has set.
 async fn assert_has_data(cluster: &Cluster, node: NodeId) {
     cluster.make_leader(node).await;
     let mut client = cluster.connect().await;
@@ -74,6 +84,7 @@ async fn assert_has_data(cluster: &Cluster, node: NodeId) {
 async fn each_seat_in_turn_replaces_itself() {
     let mut cluster = start().await;
     let mut voters = [1, 2, 3];
+    // The seat that loses its disk, and the id that its next node must get.
     for (seat, expected) in [(2, 1002), (1, 2001), (3, 2003), (2, 3002)] {
         let wiped_at = Instant::now();
         wipe(&mut cluster, voters[seat - 1]).await;
@@ -92,10 +103,13 @@ async fn successor_votes_and_is_ready_only_with_the_data() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;
     let (node, disk) = admission(&mut cluster, 2).await;
+
+    // The successor gets no entries, so the former node keeps the vote.
     cluster.network.lose_calls(Some(Kind::AppendStream));
     cluster.start_node(node, disk).await;
-    sleep(LONG).await;
-    let (leader, successor) = (&cluster.hosts[&1].group, &cluster.hosts[&node].group);
+    sleep(LONG_SILENCE).await;
+    let leader = &cluster.hosts[&1].group;
+    let successor = &cluster.hosts[&node].group;
     assert_eq!(leader.consensus().membership().voters.all(), [1, 2, 3].into());
     assert!(successor.missing_vote().is_some());
     let note = leader.members().list().await.unwrap().pop().unwrap().note.unwrap();
@@ -112,6 +126,8 @@ async fn successor_votes_and_is_ready_only_with_the_data() {
 #[tokio::test(start_paused = true)]
 async fn seat_of_an_answering_node_is_not_given_away() {
     let mut cluster = start().await;
+
+    // Node 2 keeps running, while an empty node at another address asks for its seat.
     let original = cluster.hosts.remove(&2).unwrap();
     let elsewhere = |setup: &mut NodeSetup| setup.settings.member = settings(9, NODES).member;
     cluster.try_start_node(2, MemoryDisk::new(), elsewhere).await.unwrap();
@@ -127,7 +143,8 @@ async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;
     let (node, disk) = admission(&mut cluster, 2).await;
-    // This is the directory of a node that has not received the answer.
+
+    // Pretend that the answer was lost. The node asks again, and gets the same id even from a new leader.
     disk.remove("admitted").unwrap();
     let before_the_log = disk.copy();
     cluster.make_leader(3).await;
@@ -135,8 +152,11 @@ async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     assert_eq!([node, take_seat(&mut cluster, 2).await], [1002, 1002]);
     cluster.wait_for_members(&[1, 3, 1002]).await;
 
+    // The directory of node 1002 does not fit another seat.
     let disk = cluster.kill_node(1002).await;
     assert!(matches!(id_in_seat(&disk, 3), Err(StartError::OtherSeat { node: 1002, seat: 3 })));
+
+    // A copy from before node 1002 had a log counts as a lost disk.
     cluster.start_node(2, before_the_log).await;
     assert_eq!(take_seat(&mut cluster, 2).await, 2002);
 }
@@ -158,7 +178,7 @@ async fn successor_is_removed_if_the_former_self_returns_in_its_place() {
     cluster.start_node(2, MemoryDisk::new()).await;
     admission(&mut cluster, 2).await;
     cluster.start_node(2, former).await;
-    sleep(LONG).await;
+    sleep(LONG_SILENCE).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
     assert_eq!(cluster.hosts[&1].group.consensus().members().len(), 3);
     assert_has_data(&cluster, 2).await;
@@ -174,7 +194,7 @@ async fn founder_that_is_lost_before_it_tells_its_levels_is_replaced() {
     for seat in 1..=NODES {
         cluster.start_node(seat, MemoryDisk::new()).await;
     }
-    sleep(LONG).await;
+    sleep(LONG_SILENCE).await;
     wipe(&mut cluster, 2).await;
     cluster.network.lose_calls(None);
     assert_eq!(take_seat(&mut cluster, 2).await, 1002);
@@ -186,11 +206,14 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
     let mut cluster = start().await;
     cluster.remove(3).await.unwrap();
     let (_, disk) = cluster.fail_node(3).await;
+
+    // Neither the old disk nor an empty one gets the removed node back in.
     let error = cluster.try_start_node(3, disk, |_| ()).await.unwrap_err();
     assert!(matches!(error, StartError::Removed), "{error}");
     cluster.start_node(3, MemoryDisk::new()).await;
     assert_waits(&cluster, 3, "`quorate cluster seat open 3`").await;
 
+    // The operator opens the seat. Repeating that gives the same id.
     let members = cluster.hosts[&1].group.members().clone();
     assert_eq!(members.closed_seats(), [3]);
     assert_eq!(members.open_seat(2).await.unwrap_err().code(), "seat-taken");
@@ -221,6 +244,8 @@ async fn cluster_grows_by_open_seats() {
 async fn two_lost_disks_wait_for_a_repair() {
     let mut cluster = start().await;
     cluster.wait_until_equal().await;
+
+    // Without a majority, no leader can give out ids.
     wipe(&mut cluster, 1).await;
     wipe(&mut cluster, 2).await;
     for seat in [1, 2] {
@@ -229,6 +254,8 @@ async fn two_lost_disks_wait_for_a_repair() {
     let disk = cluster.stop_node(3).await;
     // Without the last node, the others do not form a cluster either.
     assert_waits(&cluster, 1, "not part of a cluster").await;
+
+    // A repair makes node 3 a cluster of its own, in which the other seats are closed.
     let survivor = Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1003, 0));
     survivor.await.unwrap().begin_cluster().await.unwrap();
     cluster.start_node(3, disk).await;
@@ -249,6 +276,8 @@ async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
     for seat in [1, 2, 3] {
         disks.push((seat, cluster.stop_node(seat).await));
     }
+
+    // By mistake, the operator repairs two nodes, which gives two clusters.
     for (seat, disk) in disks.into_iter().take(2) {
         let survivor =
             Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1000 + seat, 0));
@@ -257,7 +286,9 @@ async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
     }
     let notices = |seat| cluster.hosts[&seat].group.other_cluster().is_some();
     wait_until("each seat notices the other cluster", || notices(1) && notices(2)).await;
-    sleep(LONG).await;
+    sleep(LONG_SILENCE).await;
+
+    // An invited node gets an id outside the three seats.
     let members = cluster.hosts[&1].group.members();
     members.open_seat(2).await.unwrap();
     assert!(seat_of(members.invite(None).await.unwrap().node_id) > 3);

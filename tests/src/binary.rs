@@ -35,12 +35,14 @@ impl Profile {
 /// Returns an error if the build fails.
 pub fn quorate_binary(profile: Profile) -> Result<PathBuf> {
     static BUILT: Mutex<Vec<(Profile, PathBuf)>> = Mutex::new(Vec::new());
-    if let Some(binary) = env::var_os("QUORATE_BINARY").filter(|_| profile == Profile::current()) {
+    if profile == Profile::current()
+        && let Some(binary) = env::var_os("QUORATE_BINARY")
+    {
         return Ok(binary.into());
     }
     // Other threads wait for the build.
     let mut built = BUILT.lock().map_err(|_| anyhow::anyhow!("the build of quorate panicked"))?;
-    if let Some((_, path)) = built.iter().find(|(of, _)| *of == profile) {
+    if let Some((_, path)) = built.iter().find(|(built_with, _)| *built_with == profile) {
         return Ok(path.clone());
     }
     let path = build(profile)?;
@@ -92,7 +94,7 @@ pub fn released_sources(commit: &str) -> Result<Option<PathBuf>> {
 
 fn workspace() -> Result<&'static Path> {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().context("the tests are in a folder of the workspace")
+    tests.parent().context("the tests are in a directory of the workspace")
 }
 
 fn build(profile: Profile) -> Result<PathBuf> {
@@ -122,9 +124,10 @@ fn run(mut cargo: Command) -> Result<PathBuf> {
     }
     let executable = |line: &str| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
-        let of_quorate = message["target"]["name"] == "quorate";
-        let path = message["executable"].as_str().filter(|_| of_quorate)?;
-        Some(PathBuf::from(path))
+        if message["target"]["name"] != "quorate" {
+            return None;
+        }
+        message["executable"].as_str().map(PathBuf::from)
     };
     String::from_utf8_lossy(&output.stdout)
         .lines()

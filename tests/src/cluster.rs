@@ -28,7 +28,7 @@ const LOG_LINES: usize = 60;
 /// Ports of a node: client, raft, admin, leader proxy, HTTP API.
 const PORTS_PER_NODE: u16 = 5;
 
-/// A cluster on this computer. Dropping it kills the nodes and deletes their data.
+/// A cluster on this machine. Dropping it kills the nodes and deletes their data.
 ///
 /// Methods with a node id panic if the cluster has no such node.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Cluster {
             "a cluster has 1 to {nodes_max} nodes, not {}",
             settings.nodes
         );
-        // The system's folder for temporary files may be in memory.
+        // The system's directory for temporary files may be in memory.
         let temporary = built.parent().context("the binary is in a folder")?.join("clusters");
         fs::create_dir_all(&temporary)?;
         let folder = TempDir::with_prefix_in("cluster-", temporary)?;
@@ -126,7 +126,7 @@ impl Cluster {
         Ok(Self { nodes, binary, folder, keys, admin, _ports: ports })
     }
 
-    /// Returns the folder with all keys. It has the operators `admin` and `viewer`, and the client
+    /// Returns the directory with all keys. It has the operators `admin` and `viewer`, and the client
     /// `billing`.
     ///
     /// # Panics
@@ -513,7 +513,7 @@ impl Cluster {
         command
     }
 
-    /// Returns the folder with `quorate`, and the configurations, logs and data of the nodes.
+    /// Returns the directory with `quorate`, and the configurations, logs and data of the nodes.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()

@@ -1,4 +1,6 @@
-//! Checks of the decoders. The program in `tools/fuzz/`, its corpora and property tests run them.
+//! The fuzz targets: each one feeds arbitrary bytes to a decoder, and panics if the decoder misbehaves.
+//!
+//! The fuzzer in `tools/fuzz/` runs them. Ordinary tests run them too, on the saved corpora and on generated inputs.
 
 pub mod curve;
 pub mod entry;

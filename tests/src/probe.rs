@@ -1,5 +1,7 @@
-//! A module in TypeScript that runs programs, in the simulator of the CLI. Its source is in
-//! `guest-js/tests/probe/`.
+//! Lets a test run snippets of JavaScript inside a real TypeScript module.
+//!
+//! The module in `guest-js/tests/probe/` evaluates the code in the payload of a command. [`Probe`] builds that module,
+//! starts it with `quorate module run --interactive`, and exchanges lines of JSON with this simulator.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -13,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::{Process, succeed};
 
-/// The running simulator. It ends when this is dropped.
+/// The running simulator, which is killed when this value is dropped.
 #[derive(Debug)]
 pub struct Probe {
     _simulator: Process,
@@ -33,6 +35,8 @@ impl Probe {
             quorate.current_dir(&project).args(arguments.split(' '));
             quorate
         };
+
+        // Create a project from the template, and replace its sources with those of the probe.
         succeed(&mut quorate("new . --language ts --name probe"));
         fs::remove_dir_all(project.path().join("tests"))?;
         symlink(node_modules, project.path().join("node_modules"))?;
@@ -53,15 +57,17 @@ impl Probe {
         Ok(probe)
     }
 
-    /// Runs the body of a function on empty data. Returns its result, or the whole answer after a failure.
+    /// Runs the body of a JavaScript function on empty data. Returns its result, or the simulator's whole answer if it fails.
     pub fn run(&mut self, program: &str) -> Result<Value, Value> {
         let payload = json!({ "run": program }).to_string();
         let answer = self.step(json!({ "step": "call", "payload": payload }));
-        answer["ok"].as_str().and_then(|json| serde_json::from_str(json).ok()).ok_or(answer)
+        let result = answer["ok"].as_str().and_then(|json| serde_json::from_str(json).ok());
+        result.ok_or(answer)
     }
 
     /// Sends a step of `quorate module run --interactive`, and returns the answer.
     pub fn step(&mut self, mut step: Value) -> Value {
+        // The simulator can run several simulations. The probe uses only one.
         step["sim"] = 0.into();
         self.steps.write_all(format!("{step}\n").as_bytes()).expect("the simulator runs");
         let mut answer = String::new();

@@ -1,4 +1,4 @@
-//! Programs that tests run. These functions panic if a program cannot be started.
+//! Runs child processes for tests. These functions panic if a program cannot be started.
 
 use std::io::{self, BufRead as _, BufReader, Lines};
 use std::ops::{Deref, DerefMut};
@@ -19,12 +19,13 @@ pub fn quorate() -> Command {
 #[track_caller]
 pub fn succeed(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let [text, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {}\n{text}{errors}", output.status);
     text.into_owned()
 }
 
-/// A child that is killed when this is dropped, also if the test fails.
+/// A child process that is killed when this value is dropped, even if the test panics.
 #[derive(Debug)]
 pub struct Process(Child);
 
@@ -33,20 +34,20 @@ impl Process {
         Self(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))
     }
 
-    /// Also returns the lines of standard output.
+    /// Like [`Self::spawn`], and also returns the lines of standard output.
     pub fn with_output(command: &mut Command) -> (Self, Lines<BufReader<ChildStdout>>) {
         let mut process = Self::spawn(command.stdout(Stdio::piped()));
         let output = process.stdout.take().expect("a pipe");
         (process, BufReader::new(output).lines())
     }
 
-    /// Also returns the lines of standard output and standard error. They end when the process and all its
-    /// children have ended.
+    /// Like [`Self::spawn`], and also returns the lines of standard output and standard error together. The
+    /// channel closes when the process and all its children have exited.
     pub fn with_log(mut command: Command) -> (Self, Receiver<String>) {
-        let (output, input) = io::pipe().expect("a pipe");
-        command.stdin(Stdio::null()).stdout(input.try_clone().expect("a pipe")).stderr(input);
+        let (reader, writer) = io::pipe().expect("a pipe");
+        command.stdin(Stdio::null()).stdout(writer.try_clone().expect("a pipe")).stderr(writer);
         let (sender, lines) = channel();
-        let mut output = BufReader::new(output).lines().map_while(Result::ok);
+        let mut output = BufReader::new(reader).lines().map_while(Result::ok);
         thread::spawn(move || output.try_for_each(|line| sender.send(line)));
         (Self::spawn(&mut command), lines)
     }

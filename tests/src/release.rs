@@ -1,4 +1,7 @@
-//! The releases that `cargo xtask freeze` has recorded in `tests/releases/` (docs/internals/releasing.md).
+//! Finds the frozen releases, for the compatibility tests.
+//!
+//! `cargo xtask freeze` records what a release writes and offers in `tests/releases/VERSION/` (docs/internals/releasing.md).
+//! [`Replay`] repeats the recorded commands and requests with this build, and [`missing`] compares the answers.
 
 mod comparison;
 mod replay;
@@ -22,12 +25,13 @@ pub fn directory(version: &str) -> PathBuf {
 /// Returns the numbers of all frozen releases, oldest first.
 ///
 /// # Panics
-/// Panics if there is none, so that no loop over them is empty.
+/// Panics if there is none, so that a test cannot pass by checking nothing.
 #[must_use]
 pub fn versions() -> Vec<String> {
     let entries = fs::read_dir(directory("")).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut versions: Vec<_> = names.filter(|name| directory(name).is_dir()).collect();
+    // Sorting by length first puts 0.1.10 after 0.1.9.
     versions.sort_by_key(|version| (version.len(), version.clone()));
     assert!(!versions.is_empty(), "{} has no release", directory("").display());
     versions
@@ -54,7 +58,7 @@ pub fn texts(file: &str) -> Vec<String> {
     versions().iter().map(read).collect::<Result<_, _>>().expect("each release has the file")
 }
 
-/// Unpacks a file `.tar.xz` into a directory.
+/// Unpacks a `.tar.xz` file into a directory.
 ///
 /// # Errors
 /// Returns an error if `tar` fails.

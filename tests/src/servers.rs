@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 /// Servers with the addresses 10.0.0.1, 10.0.0.2 and so on, connected by a bridge.
 ///
-/// Each server begins with the files of this computer, and keeps its changes to itself. Servers
+/// Each server begins with the files of this machine, and keeps its changes to itself. Servers
 /// share neither processes nor loopback addresses, and cannot reach any other network. The command
 /// `ip link set eth0 down` disconnects a server.
 ///
@@ -27,7 +27,7 @@ impl Servers {
     ///
     /// # Errors
     /// Returns an error if this process is not root, or if the system lacks a feature, such as
-    /// overlays in the folder for temporary files.
+    /// overlays in the directory for temporary files.
     pub fn create(count: usize) -> Result<Self> {
         let bridge = Namespaces::create(&["--net"], "")?;
         bridge.ip("link add bridge type bridge")?;
@@ -73,7 +73,7 @@ impl Servers {
         command
     }
 
-    /// Returns a command that runs a bash script on this computer, in the network of the servers. The
+    /// Returns a command that runs a bash script on this machine, in the network of the servers. The
     /// script ends at the first command that fails. The variables `SERVER_1`, `SERVER_2` and so on
     /// contain the start of a command line that runs on this server.
     #[must_use]

@@ -1,4 +1,4 @@
-//! Tests that cannot run on this computer.
+//! Tests that cannot run on this machine.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! TCP connections of this computer, from `/proc`.
+//! TCP connections of this machine, from `/proc`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The module till, for tests of live queries and users. It keeps a number for each letter.
+//! `till`, a small module in WebAssembly text for tests of live queries and users. It keeps a number for each letter.
 //!
 //! A payload is a JSON string, of which only the first letter counts. So `/v1/call/c` adds 1 to the number `c` and
 //! returns it, and `/v1/query/c` reads it. Some letters are special:
@@ -15,12 +15,22 @@
 
 use serde_json::json;
 
+/// The largest size of the answer to the query `l`.
+const LONG_BYTES_MAX: usize = 64 << 10;
+/// The address in the memory of the module at which that answer ends.
+const LONG_END: usize = 128 << 10;
+
+/// The exports through which users reach the module.
 const USER_EXPORTS: &str = r#"(export "_quorate_user_command" (func $user_command))
     (export "_quorate_user_query" (func $user_query))"#;
 
 /// Returns the code of the module. Without `for_users`, it is an older version without their exports.
 pub fn till(for_users: bool) -> Vec<u8> {
-    if for_users { build("2", USER_EXPORTS, 64 << 10) } else { build("1", "", 64 << 10) }
+    if for_users {
+        build("2", USER_EXPORTS, LONG_BYTES_MAX)
+    } else {
+        build("1", "", LONG_BYTES_MAX)
+    }
 }
 
 /// Returns a version whose schema opens all commands and queries to users, and the queries `c`, `l`, `p` and `w`
@@ -36,11 +46,12 @@ pub fn public_till(long_bytes: usize) -> Vec<u8> {
     build("3", &format!("{USER_EXPORTS}\n{section}"), long_bytes)
 }
 
+/// Fills the placeholders of `till.wat`, and compiles it.
 fn build(version: &str, exports: &str, long_bytes: usize) -> Vec<u8> {
     let source = include_str!("till.wat")
         .replace("{VERSION}", version)
         .replace("{EXPORTS}", exports)
-        .replace("{LONG_START}", &((128 << 10) - long_bytes).to_string())
+        .replace("{LONG_START}", &(LONG_END - long_bytes).to_string())
         .replace("{LONG_BYTES}", &long_bytes.to_string());
     wat::parse_str(source).expect("the module is well-formed")
 }

@@ -1,9 +1,11 @@
+//! Polls for a condition until a deadline, so that tests need no fixed sleeps.
+
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use tokio::time::Instant;
 
-/// Longest time to wait for a condition. Long enough for a busy computer.
+/// Longest time to wait for a condition. Long enough for a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(90);
 
 const INTERVAL: Duration = Duration::from_millis(20);

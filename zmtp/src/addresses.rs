@@ -12,7 +12,7 @@ pub struct AddressCounts {
     counts: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// Place of a connection in [`AddressCounts`]. Dropping it makes room for another connection.
+/// Permit for one connection in [`AddressCounts`]. Dropping it makes room for another connection.
 #[derive(Debug)]
 pub struct AddressSlot {
     counts: Arc<AddressCounts>,

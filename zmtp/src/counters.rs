@@ -15,7 +15,7 @@ pub enum ConnectionRefusal {
     /// [`Config::connections_per_address`](crate::Config::connections_per_address) connections
     /// without a key already.
     AddressFull,
-    /// The peer speaks another protocol than ZMTP.
+    /// The peer speaks a protocol other than ZMTP.
     NotZmtp,
     /// The peer speaks another major version of ZMTP.
     Version,

@@ -1,4 +1,7 @@
 //! TCP connections to hosts with several addresses, for clients and nodes.
+//!
+//! An address that does not answer must not delay the others. So attempts start one after the other
+//! and then run concurrently, as in "Happy Eyeballs" (RFC 8305).
 
 use std::io;
 use std::time::Duration;
@@ -31,7 +34,8 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Returns the last error if the name cannot be resolved or no address accepts a connection. There
 /// is no timeout.
 pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let connected = first_success(lookup_host(address).await?.map(TcpStream::connect)).await;
+    let attempts = lookup_host(address).await?.map(TcpStream::connect);
+    let connected = first_success(attempts).await;
     connected.unwrap_or_else(|| Err(no_address()))
 }
 
@@ -49,7 +53,10 @@ pub async fn first_success<T, E>(
     let mut running = FuturesUnordered::new();
     let mut last_error = None;
     loop {
-        running.extend(attempts.next());
+        if let Some(attempt) = attempts.next() {
+            running.push(attempt);
+        }
+        // Waits until an attempt ends, or until the next one is due.
         // The order is fixed, so that simulations are reproducible.
         tokio::select! {
             biased;

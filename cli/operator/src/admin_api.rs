@@ -18,43 +18,44 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::http::{self, RequestError};
-use crate::error::is_too_old;
+use crate::compat::is_too_old;
+use crate::http::{Connector, RequestError};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
 /// Sends requests to one node, without retries. `leader.rs` and `any_node.rs` choose the node.
 #[derive(Debug, Clone)]
-pub(crate) struct AdminClient {
+pub struct AdminClient {
+    connector: Connector,
     pub(crate) address: String,
     pub(crate) deadline: Instant,
 }
 
 /// Selects lines of the module log.
 #[derive(Debug)]
-pub(crate) struct LogFilter {
+pub struct LogFilter {
     /// Microseconds since the Unix epoch.
-    pub(crate) since_us: u64,
+    pub since_us: u64,
     /// Hash of the module.
-    pub(crate) module: Option<String>,
+    pub module: Option<String>,
 }
 
 impl AdminClient {
-    pub(crate) fn new(address: &str, deadline: Instant) -> Self {
-        Self { address: address.to_owned(), deadline }
+    pub(crate) fn new(connector: Connector, address: &str, deadline: Instant) -> Self {
+        Self { connector, address: address.to_owned(), deadline }
     }
 
     /// Returns a client of the same node with another deadline.
-    pub(crate) fn until(&self, deadline: Instant) -> Self {
-        Self::new(&self.address, deadline)
+    pub fn until(&self, deadline: Instant) -> Self {
+        Self { deadline, ..self.clone() }
     }
 
-    pub(crate) async fn status(&self) -> Result<Status> {
+    pub async fn status(&self) -> Result<Status> {
         self.get("/v1/status").await
     }
 
     /// Gets the newest hash of the data, or waits for the hash at `index`.
-    pub(crate) async fn hash(&self, index: Option<u64>) -> Result<HashAt> {
+    pub async fn hash(&self, index: Option<u64>) -> Result<HashAt> {
         let Some(index) = index else { return self.get("/v1/hash").await };
         // Leaves time for the node to answer that it is still behind.
         let left = self.deadline.saturating_duration_since(Instant::now());
@@ -62,7 +63,7 @@ impl AdminClient {
         self.get(&format!("/v1/hash?index={index}&wait-ms={wait_ms}")).await
     }
 
-    pub(crate) async fn convert(&self, request: &ConversionRequest) -> Result<ConversionResponse> {
+    pub async fn convert(&self, request: &ConversionRequest) -> Result<ConversionResponse> {
         match self.post("/v1/payloads/convert", request).await {
             Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
                 self.post(VIEW_PATH, request).await
@@ -71,86 +72,86 @@ impl AdminClient {
         }
     }
 
-    pub(crate) async fn sessions(&self, limit: usize, after: Option<&str>) -> Result<SessionPage> {
+    pub async fn sessions(&self, limit: usize, after: Option<&str>) -> Result<SessionPage> {
         let after = after.map_or_else(String::new, |after| format!("&after={after}"));
         self.get(&format!("/v1/sessions?limit={limit}{after}")).await
     }
 
-    pub(crate) async fn session(&self, id: SessionId) -> Result<SessionInfo> {
+    pub async fn session(&self, id: SessionId) -> Result<SessionInfo> {
         self.get(&format!("/v1/sessions/{id}")).await
     }
 
-    pub(crate) async fn close_session(&self, id: SessionId) -> Result<ClosedSession> {
+    pub async fn close_session(&self, id: SessionId) -> Result<ClosedSession> {
         self.post(&format!("/v1/sessions/{id}/close"), &()).await
     }
 
-    pub(crate) async fn collections(&self, stale: bool) -> Result<DataAt<Collections>> {
+    pub async fn collections(&self, stale: bool) -> Result<DataAt<Collections>> {
         self.get(&format!("/v1/data?stale={stale}")).await
     }
 
-    pub(crate) async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
+    pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
     }
 
-    pub(crate) async fn access(&self, stale: bool) -> Result<AccessInfo> {
+    pub async fn access(&self, stale: bool) -> Result<AccessInfo> {
         self.get(&format!("/v1/access?stale={stale}")).await
     }
 
-    pub(crate) async fn change_access(&self, request: &AccessRequest) -> Result<AccessInfo> {
+    pub async fn change_access(&self, request: &AccessRequest) -> Result<AccessInfo> {
         self.post("/v1/access", request).await
     }
 
-    pub(crate) async fn service(&self) -> Result<ServiceInfo> {
+    pub async fn service(&self) -> Result<ServiceInfo> {
         self.get("/v1/service").await
     }
 
-    pub(crate) async fn limits(&self) -> Result<LimitsInfo> {
+    pub async fn limits(&self) -> Result<LimitsInfo> {
         self.get("/v1/limits").await
     }
 
-    pub(crate) async fn set_limits(&self, changes: &LimitChanges) -> Result<LimitsInfo> {
+    pub async fn set_limits(&self, changes: &LimitChanges) -> Result<LimitsInfo> {
         self.post("/v1/limits", changes).await
     }
 
-    pub(crate) async fn members(&self) -> Result<Vec<MemberStatus>> {
+    pub async fn members(&self) -> Result<Vec<MemberStatus>> {
         self.get("/v1/members").await
     }
 
-    pub(crate) async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
+    pub async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
         self.post("/v1/members", member).await
     }
 
-    pub(crate) async fn open_seat(&self, seat: u64) -> Result<OpenSeat> {
+    pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat> {
         self.post(&format!("/v1/seats/{seat}/open"), &()).await
     }
 
-    pub(crate) async fn form(&self) -> Result<Formed> {
+    pub async fn form(&self) -> Result<Formed> {
         self.post("/v1/form", &()).await
     }
 
-    pub(crate) async fn remove_member(&self, node: u64) -> Result<Done> {
+    pub async fn remove_member(&self, node: u64) -> Result<Done> {
         self.post(&format!("/v1/members/{node}/remove"), &()).await
     }
 
-    pub(crate) async fn transfer_leadership(&self, node: u64) -> Result<Done> {
+    pub async fn transfer_leadership(&self, node: u64) -> Result<Done> {
         self.post(&format!("/v1/members/{node}/lead"), &()).await
     }
 
-    pub(crate) async fn drain(&self, drain: &Drain) -> Result<Drain> {
+    pub async fn drain(&self, drain: &Drain) -> Result<Drain> {
         self.post("/v1/drain", drain).await
     }
 
-    pub(crate) async fn modules(&self) -> Result<ModuleOverview> {
+    pub async fn modules(&self) -> Result<ModuleOverview> {
         self.get("/v1/modules").await
     }
 
-    pub(crate) async fn upload_module(&self, code: Bytes) -> Result<UploadedModuleInfo> {
+    pub async fn upload_module(&self, code: Bytes) -> Result<UploadedModuleInfo> {
         from_json(&self.request(Method::POST, "/v1/modules", code).await?)
     }
 
     /// Tries a module on copies of the data. The check of the data may take `check_time`.
-    pub(crate) async fn dry_run(
+    pub async fn dry_run(
         &self,
         code: &[u8],
         mode: Mode,
@@ -159,13 +160,14 @@ impl AdminClient {
     ) -> Result<DryRunReport> {
         let mode = serde_json::to_value(mode).expect("a mode is a word");
         let mode = mode.as_str().unwrap_or_default();
-        let (bytes, wait_ms) = (argument.len(), check_time.as_millis());
+        let bytes = argument.len();
+        let wait_ms = check_time.as_millis();
         let path =
             format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
         from_json(&self.request(Method::POST, &path, [code, argument].concat().into()).await?)
     }
 
-    pub(crate) async fn check_module(
+    pub async fn check_module(
         &self,
         hash: &str,
         options: &ActivationOptions,
@@ -174,7 +176,7 @@ impl AdminClient {
         self.post(&format!("/v1/modules/{hash}/check?data={checks_data}"), options).await
     }
 
-    pub(crate) async fn activate_module(
+    pub async fn activate_module(
         &self,
         hash: &str,
         options: &ActivationOptions,
@@ -183,19 +185,20 @@ impl AdminClient {
     }
 
     /// Gets the JSON Schema of a stored module. `None` stands for the active module.
-    pub(crate) async fn module_schema(&self, hash: Option<&str>) -> Result<Bytes> {
+    pub async fn module_schema(&self, hash: Option<&str>) -> Result<Bytes> {
         let path = format!("/v1/modules/{}/schema", hash.unwrap_or("active"));
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
     /// Gets the lines after the number `after`. If there are none, the node waits up to `wait`.
-    pub(crate) async fn module_log(
+    pub async fn module_log(
         &self,
         filter: &LogFilter,
         after: u64,
         wait: Duration,
     ) -> Result<ModuleLines> {
-        let (since_us, wait_ms) = (filter.since_us, wait.as_millis());
+        let since_us = filter.since_us;
+        let wait_ms = wait.as_millis();
         let mut path =
             format!("/v1/modules/log?since-us={since_us}&after={after}&wait-ms={wait_ms}");
         if let Some(hash) = &filter.module {
@@ -204,46 +207,42 @@ impl AdminClient {
         self.get(&path).await
     }
 
-    pub(crate) async fn begin_snapshot(&self, stale: bool) -> Result<SnapshotInfo> {
+    pub async fn begin_snapshot(&self, stale: bool) -> Result<SnapshotInfo> {
         self.post(if stale { "/v1/snapshots?stale=true" } else { "/v1/snapshots" }, &()).await
     }
 
-    pub(crate) async fn snapshot(&self, snapshot: &SnapshotInfo) -> Result<SnapshotInfo> {
+    pub async fn snapshot(&self, snapshot: &SnapshotInfo) -> Result<SnapshotInfo> {
         self.get(&format!("/v1/snapshots/{}", snapshot.id)).await
     }
 
-    pub(crate) async fn snapshot_chunk(
-        &self,
-        snapshot: &SnapshotInfo,
-        chunk: u64,
-    ) -> Result<Bytes> {
+    pub async fn snapshot_chunk(&self, snapshot: &SnapshotInfo, chunk: u64) -> Result<Bytes> {
         let path = format!("/v1/snapshots/{}/{chunk}", snapshot.id);
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
-    pub(crate) async fn delete_snapshot(&self, snapshot: &SnapshotInfo) -> Result<()> {
+    pub async fn delete_snapshot(&self, snapshot: &SnapshotInfo) -> Result<()> {
         let path = format!("/v1/snapshots/{}", snapshot.id);
         self.request(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 
     /// Gets a segment of the log that begins at `from`. The body is empty if the log ends before it.
-    pub(crate) async fn log(&self, cluster: ClusterId, from: u64) -> Result<Bytes> {
+    pub async fn log(&self, cluster: ClusterId, from: u64) -> Result<Bytes> {
         let path = format!("/v1/log?from={from}&cluster={cluster}");
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
-    pub(crate) async fn archive(&self) -> Result<ArchiveInfo> {
+    pub async fn archive(&self) -> Result<ArchiveInfo> {
         self.get("/v1/archive").await
     }
 
-    pub(crate) async fn report_backup(&self, report: &BackupReport) -> Result<()> {
+    pub async fn report_backup(&self, report: &BackupReport) -> Result<()> {
         let body = serde_json::to_vec(report).expect("the report can be written as JSON");
         self.request(Method::POST, "/v1/backup", body.into()).await.map(drop)
     }
 
-    /// Sends any request. The console passes on those of its page with this.
-    pub(crate) async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
-        http::request(&self.address, method, path, body, self.deadline).await
+    /// Sends any request. The console uses this to forward the requests of its page.
+    pub async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        self.connector.request(&self.address, method, path, body, self.deadline).await
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {

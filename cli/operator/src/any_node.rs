@@ -1,12 +1,11 @@
 //! Requests that every node can serve. They go to the next node if one does not answer.
 
+use std::cmp::Reverse;
+
 use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::time::Instant;
 
-use super::admin_api::AdminClient;
-use super::http::RequestError;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::{AdminClient, CliError, Cluster, RequestError, Result};
 
 /// Advice if no node answers at its admin address.
 pub(crate) const ADMIN_HINT: &str = "this machine must reach the admin addresses of the nodes\n\
@@ -40,40 +39,69 @@ impl From<RequestError> for NodeError {
     }
 }
 
-/// Sends a request to the nodes in this order, until one answers. `hint` is the advice if no node
-/// answers. If a node refuses, and no other one accepts, the error is that of the first refusal.
-pub(crate) async fn first_answer<T>(
-    admins: &[String],
-    deadline: Instant,
-    hint: &str,
-    send: impl AsyncFn(AdminClient) -> Result<T, NodeError>,
-) -> Result<T> {
-    let mut failed = Vec::new();
-    let mut refusal = None;
-    for (asked, admin) in admins.iter().enumerate() {
-        match send(AdminClient::new(admin, share_of_time(deadline, admins.len() - asked))).await {
-            Ok(answer) => return Ok(answer),
-            Err(NodeError::TryNext(why)) => failed.push(format!("{admin}: {why}")),
-            Err(NodeError::Refused(error)) => {
-                failed.push(format!("{admin}: {}", error.message));
-                refusal.get_or_insert(error);
+impl Cluster {
+    /// Sends a request to the leader, or to another node if the leader does not answer.
+    pub async fn ask_any<T>(
+        &self,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let deadline = self.deadline();
+        self.discover(deadline).await?.ask_any(deadline, send).await
+    }
+
+    /// Sends a request to the node that has applied the most entries. This works without a majority.
+    pub async fn ask_newest<T>(
+        &self,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let deadline = self.deadline();
+        let mut nodes = self.survey(share_of_time(deadline, 3)).await?.nodes;
+        nodes.sort_by_key(|node| {
+            let status = node.status.as_ref().ok();
+            Reverse(status.map(|status| status.applied_index))
+        });
+        let admins: Vec<String> = nodes.into_iter().map(|node| node.member.admin).collect();
+        self.first_answer(&admins, deadline, ADMIN_HINT, async |node| Ok(send(node).await?)).await
+    }
+
+    /// Sends a request to the nodes in this order, until one answers. `hint` is the advice if no node
+    /// answers. If a node refuses, and no other one accepts, the error is that of the first refusal.
+    pub(crate) async fn first_answer<T>(
+        &self,
+        admins: &[String],
+        deadline: Instant,
+        hint: &str,
+        send: impl AsyncFn(AdminClient) -> Result<T, NodeError>,
+    ) -> Result<T> {
+        let mut failures = Vec::new();
+        let mut first_refusal = None;
+        for (asked, admin) in admins.iter().enumerate() {
+            let node = self.node(admin, share_of_time(deadline, admins.len() - asked));
+            match send(node).await {
+                Ok(answer) => return Ok(answer),
+                Err(NodeError::TryNext(why)) => failures.push(format!("{admin}: {why}")),
+                Err(NodeError::Refused(error)) => {
+                    failures.push(format!("{admin}: {}", error.message));
+                    first_refusal.get_or_insert(error);
+                }
+                Err(NodeError::Final(error)) => return Err(error),
             }
-            Err(NodeError::Final(error)) => return Err(error),
         }
+        let failures = failures.join("\n  ");
+        if let Some(refusal) = first_refusal {
+            return Err(ErrorBody { message: failures, ..refusal }.into());
+        }
+        let text = format!("no node answers at its admin address\n  {failures}");
+        Err(CliError::unreachable(text).hint(hint))
     }
-    if let Some(refusal) = refusal {
-        return Err(ErrorBody { message: failed.join("\n  "), ..refusal }.into());
-    }
-    let text = format!("no node answers at its admin address\n  {}", failed.join("\n  "));
-    Err(CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text).hint(hint))
 }
 
-/// Returns the deadline for the next of `nodes_left` nodes, so that a silent node leaves time for
-/// the others.
-pub(crate) fn share_of_time(deadline: Instant, nodes_left: usize) -> Instant {
+/// Returns the deadline for the first of `parts` equal parts of the remaining time. A silent node thus leaves time
+/// for the others.
+pub(crate) fn share_of_time(deadline: Instant, parts: usize) -> Instant {
     let now = Instant::now();
-    let nodes_left = u32::try_from(nodes_left).unwrap_or(u32::MAX).max(1);
-    now + deadline.saturating_duration_since(now) / nodes_left
+    let parts = u32::try_from(parts).unwrap_or(u32::MAX).max(1);
+    now + deadline.saturating_duration_since(now) / parts
 }
 
 #[cfg(test)]
@@ -99,9 +127,9 @@ mod tests {
             }))
         };
         let admins = ["dead".to_owned(), "busy".to_owned()];
-        let deadline = Instant::now() + Duration::from_secs(9);
+        let cluster = Cluster::new(Vec::new(), Duration::from_secs(9));
         let text = async |admins| {
-            let error = first_answer(admins, deadline, "network", &send).await;
+            let error = cluster.first_answer(admins, cluster.deadline(), "network", &send).await;
             error.expect_err("no node accepts").text(false)
         };
         assert_eq!(

@@ -4,50 +4,55 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
+use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode};
+use quorate_core::module::PayloadKind;
 use serde_json::value::RawValue;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::UserPayload;
-use crate::client::admin_api::AdminClient;
-use crate::client::any_node::{ADMIN_HINT, NodeError, first_answer};
-use crate::client::http::RequestError;
-use crate::client::identity;
-use crate::client::partitions::describe;
-use crate::client::topology::DiscoveredTopology;
-use crate::error::{CliError, Result, Slug, is_too_old};
-use crate::exit_code::Exit;
+use crate::any_node::{ADMIN_HINT, NodeError};
+use crate::compat::is_too_old;
+use crate::{
+    AdminClient, CliError, Cluster, Discovery, Exit, RequestError, Result, Slug, UserPayload,
+};
 
 /// Pause before the nodes are asked again, if a node is still loading its module.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Converts payloads to JSON and back, with the module of the first node that answers.
 #[derive(Debug)]
-pub(crate) struct PayloadConverter {
+pub struct PayloadConverter {
+    cluster: Cluster,
     admins: Vec<String>,
-    /// Client endpoints. Empty if the identity can use the admin API.
-    endpoints: Vec<String>,
+    /// The client endpoints, if the identity cannot use the admin API.
+    client_only: Option<Vec<String>>,
     has_json_codec: OnceCell<bool>,
 }
 
+impl Discovery {
+    pub fn converter(&self) -> PayloadConverter {
+        let can_convert = self.cluster.can_use_admin_api();
+        PayloadConverter {
+            cluster: self.cluster.clone(),
+            admins: self.admins(),
+            client_only: if can_convert { None } else { Some(self.all_endpoints()) },
+            has_json_codec: OnceCell::new(),
+        }
+    }
+}
+
 impl PayloadConverter {
-    pub(crate) fn new(topology: &DiscoveredTopology) -> Self {
-        let is_client = identity::check_operator().is_err();
-        let endpoints = if is_client { topology.all_endpoints(Vec::new()) } else { Vec::new() };
-        Self { admins: topology.admins(), endpoints, has_json_codec: OnceCell::new() }
-    }
-
-    /// Returns true if the identity of a client cannot ask for conversions, and the module needs none.
+    /// Returns true if this process cannot ask for conversions, and the module needs none.
     async fn skips_conversion(&self, deadline: Instant) -> bool {
+        let Some(endpoints) = &self.client_only else { return false };
         let ask = || async {
-            let description = describe(self.endpoints.clone(), deadline).await;
-            description.is_ok_and(|(description, _)| description.codec == "json")
+            let described = self.cluster.describe(endpoints.clone(), deadline).await;
+            described.is_ok_and(|described| described.description.codec == "json")
         };
-        !self.endpoints.is_empty() && *self.has_json_codec.get_or_init(ask).await
+        *self.has_json_codec.get_or_init(ask).await
     }
 
-    pub(crate) async fn to_bytes(
+    pub async fn to_bytes(
         &self,
         kind: PayloadKind,
         payload: UserPayload,
@@ -71,14 +76,14 @@ impl PayloadConverter {
 
     /// Converts a payload to JSON, with the module that was active at log entry `index`. `None`
     /// stands for the active module.
-    pub(crate) async fn to_json(
+    pub async fn to_json(
         &self,
         kind: PayloadKind,
         payload: &[u8],
         index: Option<u64>,
         deadline: Instant,
     ) -> Result<Box<RawValue>> {
-        if !matches!(kind, PayloadKind::Error)
+        if kind != PayloadKind::Error
             && self.skips_conversion(deadline).await
             && let Ok(json) = serde_json::from_slice(payload)
         {
@@ -92,7 +97,7 @@ impl PayloadConverter {
     /// Converts an answer for the user: to JSON if `is_json`, else to hexadecimal. `index` is the
     /// log entry of the answer. If the conversion fails, logs a warning and returns the bytes,
     /// because the call itself has succeeded.
-    pub(crate) async fn to_user(
+    pub async fn to_user(
         &self,
         is_json: bool,
         kind: PayloadKind,
@@ -112,25 +117,24 @@ impl PayloadConverter {
         }
     }
 
+    /// Asks the nodes in turn, and again while one of them is still loading its first module.
     async fn convert(
         &self,
         request: &ConversionRequest,
         deadline: Instant,
     ) -> Result<ConversionResponse> {
-        let hint = format!("{}; --hex and --file work without them", ADMIN_HINT);
+        let hint = format!("{ADMIN_HINT}; --hex and --file work without them");
         let is_starting = AtomicBool::new(false);
         loop {
             let post = async |admin: AdminClient| match admin.convert(request).await {
-                Err(RequestError::Refused(_, error))
-                    if error.known_code() == Some(ErrorCode::NoModule) =>
-                {
+                Err(error) if error.is_refused_with(ErrorCode::NoModule) => {
                     is_starting.store(true, Ordering::Relaxed);
-                    Err(NodeError::TryNext(error.message))
+                    Err(NodeError::TryNext(error.to_string()))
                 }
                 answer => answer.map_err(conversion_error),
             };
             let answer: Result<ConversionResponse, _> =
-                first_answer(&self.admins, deadline, &hint, post).await;
+                self.cluster.first_answer(&self.admins, deadline, &hint, post).await;
             let is_unanswered = matches!(&answer, Err(error) if error.slug() == Slug::Unreachable);
             if !is_unanswered || !is_starting.load(Ordering::Relaxed) {
                 return answer;
@@ -193,9 +197,14 @@ mod tests {
     }
 
     async fn convert_at(admins: Vec<String>) -> Result<String> {
-        let converter =
-            PayloadConverter { admins, endpoints: Vec::new(), has_json_codec: OnceCell::new() };
-        let deadline = Instant::now() + Duration::from_secs(8);
+        let cluster = Cluster::new(Vec::new(), Duration::from_secs(8));
+        let deadline = cluster.deadline();
+        let converter = PayloadConverter {
+            cluster,
+            admins,
+            client_only: None,
+            has_json_codec: OnceCell::new(),
+        };
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
         Ok(json.get().to_owned())
     }

@@ -1,237 +1,319 @@
-//! Finds the members of the cluster and its leader. This needs no session.
+//! Finds the members of a cluster and its leader, by asking all endpoints at once. This needs no session.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use quorate_client::{NodeConnection, Topology, Transport as _};
-use quorate_protocol::Nonce;
+use quorate_client::{NodeConnection, Topology, TransportError};
 use quorate_protocol::v2::{ClientMessage, Member, ServerMessage};
+use quorate_protocol::{NodeId, Nonce};
+use quorate_zmtp::ProtocolError;
 use tokio::time::{Instant, timeout_at};
 
-use super::admin_api::AdminClient;
-use super::any_node::{ADMIN_HINT, first_answer};
-use super::http::RequestError;
-use super::identity;
-use super::via::{self, ViaTransport};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-
-#[derive(Debug)]
-pub(crate) struct DiscoveredTopology {
-    /// The best answer: with a leader, or at least with members.
-    pub(crate) topology: Topology,
-    /// The endpoints with their answers, in the order of the answers.
-    pub(crate) answers: Vec<(String, Result<Topology, String>)>,
-    /// The results of all endpoints, one per line, for error messages.
-    pub(crate) results: Vec<String>,
-}
+use crate::any_node::ADMIN_HINT;
+use crate::cluster::tunnel_not_allowed;
+use crate::http::TIMED_OUT;
+use crate::identity::NEEDS_IDENTITY;
+use crate::survey::members_in;
+use crate::{AdminClient, CliError, Cluster, Exit, Identity, RequestError, Result, Slug};
 
 /// Time for the other endpoints, once one has named the members.
 const GRACE_TIME: Duration = Duration::from_secs(2);
 
-/// Finds the leader. If no node knows a leader, returns only the members.
-pub(crate) async fn discover(
-    options: &GlobalArgs,
-    deadline: Instant,
-) -> Result<DiscoveredTopology> {
-    discover_leader(options.endpoints(), &[], deadline).await
+/// A cluster, and the members that it had a moment ago. There is at least one member.
+#[derive(Debug)]
+pub struct Discovery {
+    pub(crate) cluster: Cluster,
+    /// The best answer: with a leader, or at least with members.
+    pub topology: Topology,
+    /// In the order of their arrival.
+    pub(crate) answers: Vec<EndpointAnswer>,
 }
 
-/// Finds the leader, and prefers one that is not at the admin addresses `failed`. A leader that is cut
-/// off still names itself.
-pub(crate) async fn discover_leader(
-    endpoints: Vec<String>,
-    failed: &[String],
-    deadline: Instant,
-) -> Result<DiscoveredTopology> {
-    let is_new =
-        |topology: &Topology| leader(topology).is_some_and(|it| !failed.contains(&it.admin));
-    discover_until(endpoints, deadline, GRACE_TIME, is_new).await
+#[derive(Debug)]
+pub(crate) struct EndpointAnswer {
+    pub(crate) endpoint: String,
+    pub(crate) result: Result<Topology, EndpointError>,
 }
 
-/// Finds the members, from the first node that knows them.
-pub(crate) async fn discover_members(
-    options: &GlobalArgs,
-    deadline: Instant,
-) -> Result<DiscoveredTopology> {
-    let has_members = |topology: &Topology| !topology.members.is_empty();
-    discover_until(options.endpoints(), deadline, GRACE_TIME, has_members).await
+/// The reason why a client endpoint gives no answer.
+#[derive(Debug)]
+pub(crate) enum EndpointError {
+    /// The node accepts only encrypted connections.
+    NeedsIdentity,
+    /// The node does not accept the key of the identity.
+    KeyRefused,
+    Other(String),
 }
 
-/// Waits for all endpoints. Silent ones take at most half of the time.
-pub(crate) async fn discover_all(
-    options: &GlobalArgs,
-    deadline: Instant,
-) -> Result<DiscoveredTopology> {
-    let grace = deadline.saturating_duration_since(Instant::now()) / 2;
-    discover_until(options.endpoints(), deadline, grace, |_| false).await
-}
+impl Cluster {
+    /// Finds the leader. If no node knows a leader, returns only the members.
+    pub async fn discover(&self, deadline: Instant) -> Result<Discovery> {
+        self.discover_leader(self.endpoints(), None, deadline).await
+    }
 
-/// Asks all endpoints at once, until an answer is enough, or until `grace` after the first answer with
-/// members.
-async fn discover_until(
-    endpoints: Vec<String>,
-    mut deadline: Instant,
-    grace: Duration,
-    is_enough: impl Fn(&Topology) -> bool,
-) -> Result<DiscoveredTopology> {
-    // With --via, the members that this node knows take the place of the endpoints.
-    let mut best = match via::address() {
-        Some(via) => Some(via::topology(via, deadline).await?),
-        None => None,
-    };
-    let members = best.as_ref().map(|topology| topology.members.clone()).unwrap_or_default();
-    let endpoints = if best.is_some() { clients(&members) } else { endpoints };
-    let members = &members;
-    let answer = async move |endpoint: &str| match members.iter().find(|it| it.client == endpoint) {
-        Some(member) => via::ask(&member.admin, deadline).await.map_err(|error| error.to_string()),
-        None => ask(endpoint).await,
-    };
-    let mut requests: FuturesUnordered<_> =
-        endpoints.iter().map(async |endpoint| (endpoint.clone(), answer(endpoint).await)).collect();
-    let rank = |it: &Topology| (is_enough(it), leader(it).is_some(), !it.members.is_empty());
-    let mut answers = Vec::new();
-    while !best.as_ref().is_some_and(&is_enough)
-        && let Ok(Some((endpoint, answer))) = timeout_at(deadline, requests.next()).await
-    {
-        if let Ok(topology) = &answer {
-            if !topology.members.is_empty() {
-                deadline = deadline.min(Instant::now() + grace);
+    /// Finds the leader, and prefers one that is not at the admin address `failed`. A leader that is cut
+    /// off still names itself.
+    pub(crate) async fn discover_leader(
+        &self,
+        endpoints: &[String],
+        failed: Option<&str>,
+        deadline: Instant,
+    ) -> Result<Discovery> {
+        let has_other_leader = |topology: &Topology| {
+            leader_of(topology).is_some_and(|leader| Some(leader.admin.as_str()) != failed)
+        };
+        self.discover_until(endpoints, deadline, GRACE_TIME, has_other_leader).await
+    }
+
+    /// Finds the members, from the first node that knows them.
+    pub async fn discover_members(&self, deadline: Instant) -> Result<Discovery> {
+        let has_members = |topology: &Topology| !topology.members.is_empty();
+        self.discover_until(self.endpoints(), deadline, GRACE_TIME, has_members).await
+    }
+
+    /// Waits for all endpoints. Silent ones take at most half of the time.
+    pub(crate) async fn discover_all(&self, deadline: Instant) -> Result<Discovery> {
+        let grace = deadline.saturating_duration_since(Instant::now()) / 2;
+        self.discover_until(self.endpoints(), deadline, grace, |_| false).await
+    }
+
+    /// Asks all endpoints at once. Stops at the first answer that is enough, or `grace` after the first answer
+    /// that names any members.
+    async fn discover_until(
+        &self,
+        endpoints: &[String],
+        deadline: Instant,
+        grace: Duration,
+        is_enough: impl Fn(&Topology) -> bool,
+    ) -> Result<Discovery> {
+        let mut best = None;
+        let mut endpoints = endpoints.to_vec();
+        let mut tunnelled = Vec::new();
+        if let Some(via) = self.tunnel() {
+            // Tunnels lead only to the members that this node knows.
+            let topology = self.ask_tunnel_node(via, deadline).await?;
+            endpoints = client_endpoints(&topology.members);
+            tunnelled.clone_from(&topology.members);
+            best = Some(topology);
+        }
+        let ask = async |endpoint: &String| {
+            let result = match tunnelled.iter().find(|member| member.client == *endpoint) {
+                Some(member) => {
+                    let answer = ask_admin_api(self.node(&member.admin, deadline)).await;
+                    answer.map_err(|error| EndpointError::Other(error.to_string()))
+                }
+                None => self.ask_endpoint(endpoint).await,
+            };
+            EndpointAnswer { endpoint: endpoint.clone(), result }
+        };
+        let mut pending: FuturesUnordered<_> = endpoints.iter().map(&ask).collect();
+
+        let rank = |topology: &Topology| {
+            (is_enough(topology), leader_of(topology).is_some(), !topology.members.is_empty())
+        };
+        let mut wait_until = deadline;
+        let mut answers = Vec::new();
+        while !best.as_ref().is_some_and(&is_enough) {
+            let Ok(Some(answer)) = timeout_at(wait_until, pending.next()).await else {
+                add_silent(&mut answers, &endpoints);
+                break;
+            };
+            if let Ok(topology) = &answer.result {
+                if !topology.members.is_empty() {
+                    wait_until = wait_until.min(Instant::now() + grace);
+                }
+                if best.as_ref().is_none_or(|best| rank(best) < rank(topology)) {
+                    best = Some(topology.clone());
+                }
             }
-            if best.as_ref().is_none_or(|best| rank(best) < rank(topology)) {
-                best = Some(topology.clone());
+            answers.push(answer);
+        }
+        match best {
+            None => Err(no_answer(&answers)),
+            Some(topology) if topology.members.is_empty() => Err(self.no_members()),
+            Some(topology) => Ok(Discovery { cluster: self.clone(), topology, answers }),
+        }
+    }
+
+    async fn ask_tunnel_node(&self, via: &str, deadline: Instant) -> Result<Topology> {
+        if !self.identity().is_none_or(Identity::is_operator) {
+            return Err(tunnel_not_allowed("--via needs the identity of an operator"));
+        }
+        ask_admin_api(self.node(via, deadline)).await.map_err(|error| match error {
+            RequestError::Refused(_, error) => error.into(),
+            error => CliError::unreachable(format!("{via}: {error}"))
+                .hint("--via must lead to the admin port of a running node, by default 7402"),
+        })
+    }
+
+    async fn ask_endpoint(&self, endpoint: &str) -> Result<Topology, EndpointError> {
+        let mut connection = self.connect(endpoint).await?;
+        let nonce = Nonce::new(1).expect("one is not zero");
+        let request = ClientMessage::TopologyRequest { nonce };
+        let frame = request.encode().expect("a topology request can always be encoded");
+        let ended = || EndpointError::Other("the connection ended without an answer".to_owned());
+        connection.outgoing.send(frame).await.map_err(|_| ended())?;
+        while let Some(frame) = connection.incoming.recv().await {
+            match ServerMessage::decode(&frame) {
+                Ok(ServerMessage::Topology { leader, members, .. }) => {
+                    return Ok(Topology { leader, members });
+                }
+                Ok(_) => {}
+                Err(error) => return Err(EndpointError::Other(format!("invalid answer: {error}"))),
             }
         }
-        answers.push((endpoint, answer));
+        Err(ended())
     }
-    for endpoint in endpoints.iter().filter(|_| !best.as_ref().is_some_and(&is_enough)) {
-        if answers.iter().all(|(answered, _)| answered != endpoint) {
-            answers.push((endpoint.clone(), Err("no answer in time".to_owned())));
+
+    /// Connects to a client endpoint, without a session.
+    pub(crate) async fn connect(&self, endpoint: &str) -> Result<NodeConnection, EndpointError> {
+        Ok(self.transport().connect(endpoint.to_owned()).await?)
+    }
+
+    fn no_members(&self) -> CliError {
+        let no_leader = |text| CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text);
+        if self.tunnel().is_some() {
+            return no_leader("the node at --via has no data, and knows no member").hint(
+                "try another node; the log of this one says what it waits for. Only a new cluster needs\n\
+                 `quorate cluster form`, and lost data needs docs/recovery.md",
+            );
         }
+        no_leader("no node knows a member, so the cluster is not formed yet").hint(
+            "a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
+             it also needs `quorate cluster form`. If there was a cluster, its data is missing: do not form\n\
+             an empty one, and see docs/recovery.md",
+        )
     }
-    let result = |(endpoint, answer): &(String, Result<Topology, String>)| match answer {
-        Ok(Topology { leader: Some(leader), .. }) => format!("{endpoint}: node {leader} leads"),
-        Ok(_) => format!("{endpoint}: knows no leader"),
-        Err(error) => format!("{endpoint}: {error}"),
-    };
-    let mut results: Vec<String> = answers.iter().map(result).collect();
-    results.sort();
-    let Some(topology) = best else {
-        if let Some(refusal) = identity::refused_keys(&results) {
-            return Err(refusal);
-        }
-        let text = format!("no node answers\n  {}", results.join("\n  "));
-        return Err(CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text).hint(
-            "check that the nodes run, and that --endpoints has their client endpoints, by\n\
-             default port 7400 (the ports for raft and admin use other protocols)",
-        ));
-    };
-    if topology.members.is_empty() && via::address().is_some() {
-        let text = "the node at --via has no data, and knows no member";
-        return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text).hint(
-            "try another node; the log of this one says what it waits for. Only a new cluster needs\n\
-             `quorate cluster form`, and lost data needs docs/recovery.md",
-        ));
-    }
-    if topology.members.is_empty() {
-        let text = "no node knows a member, so the cluster is not formed yet";
-        return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
-            .hint("a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
-                   it also needs `quorate cluster form`. If there was a cluster, its data is missing: do not form\n\
-                   an empty one, and see docs/recovery.md"));
-    }
-    Ok(DiscoveredTopology { topology, answers, results })
 }
 
-fn clients(members: &[Member]) -> Vec<String> {
-    members.iter().map(|member| member.client.clone()).collect()
-}
-
-fn leader(topology: &Topology) -> Option<&Member> {
-    topology.members.iter().find(|member| Some(member.node) == topology.leader)
-}
-
-/// Connects to a client endpoint, with the identity of this process.
-pub(super) async fn connect(endpoint: &str) -> Result<NodeConnection, String> {
-    let inner = identity::transport();
-    let connecting = match via::address() {
-        Some(via) => ViaTransport { via, inner }.connect(endpoint.to_owned()),
-        None => inner.connect(endpoint.to_owned()),
-    };
-    connecting.await.map_err(|error| match error.source.downcast_ref().map(io::Error::kind) {
-        Some(io::ErrorKind::Unsupported) => identity::NEEDS_IDENTITY.to_owned(),
-        _ => error.source.to_string(),
-    })
-}
-
-async fn ask(endpoint: &str) -> Result<Topology, String> {
-    let mut link = connect(endpoint).await?;
-    let nonce = Nonce::new(1).expect("one is not zero");
-    let request = ClientMessage::TopologyRequest { nonce };
-    let frame = request.encode().expect("a topology request can always be encoded");
-    let ended = || "the connection ended without an answer".to_owned();
-    link.outgoing.send(frame).await.map_err(|_| ended())?;
-    while let Some(frame) = link.incoming.recv().await {
-        match ServerMessage::decode(&frame) {
-            Ok(ServerMessage::Topology { leader, members, .. }) => {
-                return Ok(Topology { leader, members });
-            }
-            Ok(_) => {}
-            Err(error) => return Err(format!("invalid answer: {error}")),
-        }
-    }
-    Err(ended())
-}
-
-impl DiscoveredTopology {
-    fn leader(&self) -> Option<&Member> {
-        leader(&self.topology)
-    }
-
-    /// Returns the leader's admin address.
-    pub(crate) fn leader_admin(&self) -> Option<String> {
-        self.leader().map(|leader| leader.admin.clone())
+impl Discovery {
+    pub fn leader(&self) -> Option<&Member> {
+        leader_of(&self.topology)
     }
 
     /// Returns the admin addresses of all members, the leader's first.
     pub(crate) fn admins(&self) -> Vec<String> {
-        let leader = self.topology.leader;
         let mut members: Vec<&Member> = self.topology.members.iter().collect();
-        members.sort_by_key(|member| Some(member.node) != leader);
+        members.sort_by_key(|member| Some(member.node) != self.topology.leader);
         members.into_iter().map(|member| member.admin.clone()).collect()
     }
 
     /// Returns the endpoints at which a client can open a session, the leader's first.
-    pub(crate) fn session_endpoints(&self, given: Vec<String>) -> Vec<String> {
+    pub(crate) fn session_endpoints(&self) -> Vec<String> {
         let leader = self.leader().map(|leader| leader.client.clone());
-        without_duplicates(leader.into_iter().chain(self.reachable(given)))
+        without_duplicates(leader.into_iter().chain(self.usable_endpoints()))
     }
 
     /// Returns the endpoints of all nodes. Those that have just answered come first.
-    pub(crate) fn all_endpoints(&self, given: Vec<String>) -> Vec<String> {
-        let members = self.topology.members.iter().map(|member| member.client.clone());
-        let answered = self.answers.iter().filter(|(_, answer)| answer.is_ok());
-        let answered = answered.map(|(endpoint, _)| endpoint.clone());
-        without_duplicates(answered.chain(self.reachable(given)).chain(members))
+    pub(crate) fn all_endpoints(&self) -> Vec<String> {
+        let answers = self.answers.iter().filter(|answer| answer.result.is_ok());
+        let answered = answers.map(|answer| answer.endpoint.clone());
+        let members = client_endpoints(&self.topology.members);
+        without_duplicates(answered.chain(self.usable_endpoints()).chain(members))
     }
 
-    /// A tunnel leads only to the endpoints of members.
-    fn reachable(&self, given: Vec<String>) -> Vec<String> {
-        if via::address().is_some() { clients(&self.topology.members) } else { given }
+    /// Returns the given endpoints. Through a tunnel, only those of members can be reached.
+    fn usable_endpoints(&self) -> Vec<String> {
+        match self.cluster.tunnel() {
+            Some(_) => client_endpoints(&self.topology.members),
+            None => self.cluster.endpoints().to_vec(),
+        }
+    }
+
+    /// Returns one line for the answer of each endpoint, for error messages.
+    pub fn answer_lines(&self) -> Vec<String> {
+        lines_of(&self.answers)
     }
 
     /// Sends a request to the leader, or to another node if the leader does not answer.
-    pub(crate) async fn request<T>(
+    pub async fn ask_any<T>(
         &self,
         deadline: Instant,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
-        let send = async |admin| Ok(send(admin).await?);
-        first_answer(&self.admins(), deadline, ADMIN_HINT, send).await
+        let send = async |node| Ok(send(node).await?);
+        self.cluster.first_answer(&self.admins(), deadline, ADMIN_HINT, send).await
     }
+}
+
+impl From<TransportError> for EndpointError {
+    fn from(error: TransportError) -> Self {
+        if let Some(io_error) = error.source.downcast_ref::<io::Error>() {
+            if io_error.kind() == io::ErrorKind::Unsupported {
+                return Self::NeedsIdentity;
+            }
+            let cause = io_error.get_ref().and_then(|cause| cause.downcast_ref());
+            if matches!(cause, Some(ProtocolError::KeyRefused)) {
+                return Self::KeyRefused;
+            }
+        }
+        Self::Other(error.source.to_string())
+    }
+}
+
+impl fmt::Display for EndpointError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NeedsIdentity => f.write_str(NEEDS_IDENTITY),
+            Self::KeyRefused => ProtocolError::KeyRefused.fmt(f),
+            Self::Other(why) => f.write_str(why),
+        }
+    }
+}
+
+/// Returns the members and the leader from the status of a node. Every operator may read that.
+async fn ask_admin_api(node: AdminClient) -> Result<Topology, RequestError> {
+    let status = node.status().await?;
+    Ok(Topology { leader: status.leader.map(NodeId), members: members_in(&status).collect() })
+}
+
+/// Records a timeout for each of the endpoints that has not answered.
+fn add_silent(answers: &mut Vec<EndpointAnswer>, endpoints: &[String]) {
+    for endpoint in endpoints {
+        if answers.iter().all(|answer| answer.endpoint != *endpoint) {
+            let result = Err(EndpointError::Other(TIMED_OUT.to_owned()));
+            answers.push(EndpointAnswer { endpoint: endpoint.clone(), result });
+        }
+    }
+}
+
+/// Returns the error for the case that every endpoint has failed.
+fn no_answer(answers: &[EndpointAnswer]) -> CliError {
+    let lines = lines_of(answers).join("\n  ");
+    let is_refused = answers.iter().any(|answer| {
+        matches!(answer.result, Err(EndpointError::NeedsIdentity | EndpointError::KeyRefused))
+    });
+    if is_refused {
+        let text = format!("no node accepts your identity\n  {lines}");
+        return CliError::new(Exit::REFUSED, Slug::NotAllowed, text).hint(
+            "--identity, or QUORATE_IDENTITY, must name an identity that `quorate access list` shows",
+        );
+    }
+    CliError::unreachable(format!("no node answers\n  {lines}")).hint(
+        "check that the nodes run, and that --endpoints has their client endpoints, by\n\
+         default port 7400 (the ports for raft and admin use other protocols)",
+    )
+}
+
+fn lines_of(answers: &[EndpointAnswer]) -> Vec<String> {
+    let line = |EndpointAnswer { endpoint, result }: &EndpointAnswer| match result {
+        Ok(Topology { leader: Some(leader), .. }) => format!("{endpoint}: node {leader} leads"),
+        Ok(_) => format!("{endpoint}: knows no leader"),
+        Err(error) => format!("{endpoint}: {error}"),
+    };
+    let mut lines: Vec<String> = answers.iter().map(line).collect();
+    lines.sort();
+    lines
+}
+
+fn client_endpoints(members: &[Member]) -> Vec<String> {
+    members.iter().map(|member| member.client.clone()).collect()
+}
+
+fn leader_of(topology: &Topology) -> Option<&Member> {
+    topology.members.iter().find(|member| Some(member.node) == topology.leader)
 }
 
 fn without_duplicates(endpoints: impl Iterator<Item = String>) -> Vec<String> {
@@ -246,8 +328,6 @@ fn without_duplicates(endpoints: impl Iterator<Item = String>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::NodeId;
-
     use super::*;
 
     #[test]
@@ -257,26 +337,25 @@ mod tests {
             client: format!("tcp://node-{id}:7400"),
             admin: format!("node-{id}:7402"),
         };
-        let members = vec![member(1), member(2), member(3)];
-        let mut discovered = DiscoveredTopology {
-            topology: Topology { leader: Some(NodeId(2)), members },
-            answers: vec![(
-                "tcp://node-9:7400".to_owned(),
-                Ok(Topology { leader: None, members: Vec::new() }),
-            )],
-            results: Vec::new(),
+        let given = vec!["tcp://node-1:7400".to_owned(), "tcp://node-2:7400".to_owned()];
+        let mut discovery = Discovery {
+            cluster: Cluster::new(given.clone(), Duration::ZERO),
+            topology: Topology { leader: Some(NodeId(2)), members: [1, 2, 3].map(member).into() },
+            answers: vec![EndpointAnswer {
+                endpoint: "tcp://node-9:7400".to_owned(),
+                result: Ok(Topology { leader: None, members: Vec::new() }),
+            }],
         };
-        assert_eq!(discovered.admins(), ["node-2:7402", "node-1:7402", "node-3:7402"]);
-        let given = || vec!["tcp://node-1:7400".to_owned(), "tcp://node-2:7400".to_owned()];
-        let leader_first = ["tcp://node-2:7400", "tcp://node-1:7400"];
-        assert_eq!(discovered.session_endpoints(given()), leader_first);
+        assert_eq!(discovery.admins(), ["node-2:7402", "node-1:7402", "node-3:7402"]);
+        assert_eq!(discovery.session_endpoints(), ["tcp://node-2:7400", "tcp://node-1:7400"]);
         assert_eq!(
-            discovered.all_endpoints(given()),
+            discovery.all_endpoints(),
             [9, 1, 2, 3].map(|node| format!("tcp://node-{node}:7400"))
         );
-        assert_eq!(discovered.leader_admin().as_deref(), Some("node-2:7402"));
-        discovered.topology.leader = None;
-        assert_eq!(discovered.leader_admin(), None);
-        assert_eq!(discovered.session_endpoints(given()), given());
+        assert_eq!(discovery.leader(), Some(&member(2)));
+
+        discovery.topology.leader = None;
+        assert_eq!(discovery.leader(), None);
+        assert_eq!(discovery.session_endpoints(), given);
     }
 }

@@ -3,17 +3,16 @@
 /// Escapes control characters as in JSON, except line ends and tabs. Characters that change the
 /// direction of text are escaped too. The text may come from other users, and must not control the
 /// terminal.
-pub(crate) fn escape_controls(text: &str) -> String {
+pub fn escape_controls(text: &str) -> String {
     escape(text, |char| matches!(char, '\n' | '\t'))
 }
 
 /// Escapes like [`escape_controls`], and also line ends and tabs.
-pub(crate) fn one_line(text: &str) -> String {
+pub fn one_line(text: &str) -> String {
     escape(text, |_| false)
 }
 
 fn escape(text: &str, is_kept: fn(char) -> bool) -> String {
-    let changes_direction = |char| matches!(char, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let mut escaped = String::with_capacity(text.len());
     for char in text.chars() {
         match char {
@@ -25,6 +24,10 @@ fn escape(text: &str, is_kept: fn(char) -> bool) -> String {
         }
     }
     escaped
+}
+
+fn changes_direction(char: char) -> bool {
+    matches!(char, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -1,32 +1,32 @@
-//! Exit codes. Scripts depend on them, and `command_line.rs` lists them for the help.
+//! Exit codes. Scripts depend on them, and `cli/src/command_line.rs` lists them for the help.
 
 /// Exit code of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Exit(pub(crate) u8);
+pub struct Exit(pub u8);
 
 impl Exit {
-    pub(crate) const OK: Self = Self(0);
+    pub const OK: Self = Self(0);
     /// The cluster refused, and nothing changed.
-    pub(crate) const REFUSED: Self = Self(1);
+    pub const REFUSED: Self = Self(1);
     /// A mistake on the command line or in the configuration.
-    pub(crate) const USAGE: Self = Self(2);
+    pub const USAGE: Self = Self(2);
     /// No node was reached.
-    pub(crate) const UNREACHABLE: Self = Self(3);
+    pub const UNREACHABLE: Self = Self(3);
     /// The deadline passed after a command was sent.
-    pub(crate) const UNKNOWN: Self = Self(4);
+    pub const UNKNOWN: Self = Self(4);
     /// The cluster has a problem.
-    pub(crate) const UNHEALTHY: Self = Self(5);
+    pub const UNHEALTHY: Self = Self(5);
     /// A node would reject the module.
-    pub(crate) const MODULE_REJECTED: Self = Self(6);
+    pub const MODULE_REJECTED: Self = Self(6);
     /// A node would fail the same way at every start, until an operator acts. This is `EX_CONFIG`
     /// of sysexits.h. `packaging/quorate.service` does not restart a node that exits with it.
-    pub(crate) const NEEDS_OPERATOR: Self = Self(78);
+    pub const NEEDS_OPERATOR: Self = Self(78);
     /// Ended by a closed terminal, as shells report it.
-    pub(crate) const HUNG_UP: Self = Self(129);
+    pub const HUNG_UP: Self = Self(129);
     /// Ended by Ctrl-C, as shells report it.
-    pub(crate) const INTERRUPTED: Self = Self(130);
+    pub const INTERRUPTED: Self = Self(130);
     /// Ended by SIGQUIT, as shells report it.
-    pub(crate) const QUIT: Self = Self(131);
+    pub const QUIT: Self = Self(131);
     /// Ended by SIGTERM, as shells report it.
-    pub(crate) const TERMINATED: Self = Self(143);
+    pub const TERMINATED: Self = Self(143);
 }

@@ -1,406 +1,253 @@
-//! `quorate call --lines`: applies the commands of a file, in order and once each.
+//! Applies the commands of a file, in order and once each. `quorate call --lines` and `quorate dev --seed` use this.
+//!
+//! An import can be interrupted at any moment, and the same call then continues it. For this, each command has an
+//! idempotency key, and a local journal records the progress. docs/run/data.md has the rules for users.
+//!
+//! Nothing is sent until all checks have passed. The steps are:
+//!
+//! 1. Check that each line is JSON (`file.rs`).
+//! 2. Find out whether each cluster still has the data of an earlier run (`past.rs`).
+//! 3. Look for common mistakes, with the module's schema (`mistakes.rs`).
+//! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
+//! 5. Send the remaining commands, one at a time.
+
+mod file;
+mod journal;
+mod line_reader;
+mod mistakes;
+mod past;
+mod router;
+mod target;
 
 use std::env;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::path::PathBuf;
 
-use quorate_admin_api::{ActivationKindInfo, rfc3339};
 use quorate_schema::Schema;
 use serde::Serialize;
-use serde_json::value::RawValue;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::file::{CommandFile, CommandLine};
-use super::journal::{ImportState, Journal, chained, states_in};
-use super::mistakes;
-use crate::client::identity;
-use crate::client::keyed::{KeyedConnection, KeyedOutcome, digest};
-use crate::client::partitions::{any_schema, check_place, describe, index_of, on_cluster};
-use crate::client::topology::discover;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::payload::by_name::CallKind;
-use crate::terminal::progress::Progress;
+pub use self::file::CommandFile;
+use self::past::Past;
+use self::router::{RoutedCommand, Router};
+use self::target::{Applied, Target};
+use crate::{CliError, Exit, Partitions, Progress, Result, Slug};
 
 const FROM_LINE_HINT: &str = "nothing was sent; `--from-line N` sends all commands from line N on";
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The commands of a file.
-pub(crate) struct Lines {
-    file: CommandFile,
-    /// True if a time may look like seconds or milliseconds.
-    allows_1970: bool,
+#[derive(Debug, Clone, Default)]
+pub struct ImportOptions {
+    /// Sends all commands from this line on as new ones, whatever earlier runs have sent.
+    pub from_line: Option<usize>,
+    /// Accepts a time that looks like seconds or milliseconds. As microseconds, it is early in 1970.
+    pub allows_1970: bool,
+    /// `None` stands for the user's directory for state.
+    pub journal_directory: Option<PathBuf>,
 }
 
+/// The numbers of commands in a finished import.
 #[derive(Debug, Serialize)]
-pub(crate) struct ImportOutput {
-    pub(crate) applied: usize,
-    /// Commands that an earlier run has applied, or that precede `--from-line`.
-    pub(crate) skipped: usize,
+pub struct Imported {
+    pub applied: usize,
+    /// Commands that an earlier run has applied, or that precede [`ImportOptions::from_line`].
+    pub skipped: usize,
 }
 
-/// The part of an import that goes to one cluster. Each partition has its own journal, because it can be restored or
-/// reinstalled alone.
-struct Target {
-    journal: Journal,
-    /// The log index before the import.
-    first_index: u64,
-    connection: Option<KeyedConnection>,
-    /// The number of its commands that the import has passed.
-    passed: usize,
+/// Sends the commands that no earlier run has applied. Stops at the first refusal. Cancel-safe.
+pub async fn import(
+    file: &CommandFile,
+    options: &ImportOptions,
+    partitions: &Partitions,
+    progress: &dyn Progress,
+) -> Result<Imported> {
+    let from_line = options.from_line;
+    check_from_line(file, from_line)?;
+    let directory = match &options.journal_directory {
+        Some(directory) => directory.clone(),
+        None => state_directory()?,
+    };
+    let clusters = partitions.all()?;
+
+    let mut pasts = Vec::new();
+    for &cluster in &clusters {
+        pasts.push(cluster.naming_errors(Past::of(cluster, file, &directory)).await?);
+    }
+    if from_line.is_none() {
+        refuse_restored(file, &pasts)?;
+    }
+
+    let schema = find_schema(partitions, clusters[0].deadline()).await?;
+    if let Some(schema) = &schema {
+        mistakes::check(file, schema, options)?;
+    }
+    let router = Router::new(file, schema.as_ref(), partitions.count());
+    let mut targets = open_targets(pasts, from_line)?;
+    resume_targets(&mut targets, file, &router)?;
+
+    progress.begin(file.count as u64, "sending commands");
+    let result = send_all(&mut targets, file, &router, from_line, progress).await;
+    progress.end();
+    let finished_pipe = if result.is_ok() { file.pipe_hash.as_deref() } else { None };
+    for target in &mut targets {
+        target.end_run(finished_pipe)?;
+    }
+    let applied = result?;
+    Ok(Imported { applied, skipped: file.count - applied })
 }
 
-/// The comparison of a journal with the file, while the file is read.
-enum Resumption {
-    /// The import is new. Its id is a hash of all commands, and it skips those before the line `from`.
-    New { from: Option<usize> },
-    /// So many commands were sent and are not compared yet. The others have this hash.
-    Continued { left: usize, hash: String },
-}
-
-/// Chooses the cluster of each command.
-struct Router<'a> {
-    file: &'a CommandFile,
-    /// `None` if there is only one cluster.
-    schema: Option<&'a Schema>,
-    count: usize,
-}
-
-impl Router<'_> {
-    /// Returns the commands, each with the index of its cluster.
-    fn commands(&self) -> impl Iterator<Item = Result<(CommandLine, usize)>> + Send {
-        self.file.commands().map(|command| {
-            let command = command?;
-            let Some(schema) = self.schema else { return Ok((command, 0)) };
-            let index = index_of(schema, CallKind::Command, command.json.get(), self.count);
-            let index = index.map_err(|error| {
-                error.about(&format!("line {} of {}", command.number, self.file.name)).hint(
-                    "nothing was sent; commands without a key need a file of their own, and --partition",
-                )
-            })?;
-            Ok((command, index))
-        })
+/// Also accepts the line after the last command, with which all commands are skipped.
+fn check_from_line(file: &CommandFile, from_line: Option<usize>) -> Result<()> {
+    let max = file.last_line + 1;
+    if from_line.is_some_and(|line| !(1..=max).contains(&line)) {
+        return Err(CliError::input(format!("--from-line must be 1 to {max}")));
     }
-}
-
-/// The state of a cluster before the import.
-struct Past {
-    journal: PathBuf,
-    applied_index: u64,
-    /// As in [`ImportState`].
-    reinstalled: u64,
-    activation: String,
-    /// True if the input was sent to the cluster from which this one was restored. An unknown part of it has survived.
-    is_restored: bool,
-}
-
-impl Lines {
-    /// Checks that all lines are JSON. Blocks.
-    pub(crate) fn read(path: &Path, allows_1970: bool) -> Result<Self> {
-        Ok(Self { file: CommandFile::open(path)?, allows_1970 })
-    }
-
-    /// Sends the commands that no earlier run has applied, or those from the line `from` on. Stops at the first
-    /// refusal. The journal is in `directory`, or else in the user's directory for state. Cancel-safe.
-    pub(crate) async fn import(
-        &self,
-        from: Option<usize>,
-        directory: Option<&Path>,
-        options: &GlobalArgs,
-    ) -> Result<ImportOutput> {
-        let clusters = options.clusters()?;
-        let last = self.file.last_line;
-        if from.is_some_and(|from| !(1..=last + 1).contains(&from)) {
-            return Err(CliError::input(format!("--from-line must be 1 to {}", last + 1)));
-        }
-        let directory = directory.map_or_else(state_directory, |it| Ok(it.to_owned()))?;
-        let mut pasts = Vec::new();
-        for cluster in &clusters {
-            pasts.push(on_cluster(cluster, self.past(&directory, cluster)).await?);
-        }
-        let restored = clusters.iter().zip(&pasts).filter(|(_, past)| past.is_restored);
-        let restored: Vec<_> = restored.map(|(cluster, _)| cluster).collect();
-        if from.is_none() && !restored.is_empty() {
-            return Err(self.restored(&restored));
-        }
-        let is_partitioned = clusters.len() > 1;
-        let schema = match any_schema(&clusters, Instant::now() + options.timeout).await {
-            // A module may have no schema, and a node of an old release does not describe it.
-            Err(error) if !is_partitioned && error.exit() != Exit::UNREACHABLE => None,
-            schema => Some(schema?),
-        };
-        if let Some(schema) = &schema {
-            mistakes::check(&self.file, schema, self.allows_1970, from)?;
-        }
-        let schema = schema.as_ref().filter(|_| is_partitioned);
-        let router = Router { file: &self.file, schema, count: clusters.len() };
-
-        let mut opened = Vec::new();
-        let is_any_restored = !restored.is_empty();
-        for (cluster, past) in clusters.iter().zip(pasts) {
-            // The other partitions still have their lines.
-            let from = from.filter(|_| past.is_restored || !is_any_restored);
-            opened.push(on_cluster(cluster, async { Target::open(past, from) }).await?);
-        }
-        for command in router.commands() {
-            let (command, route) = command?;
-            for (index, (target, resumption)) in opened.iter_mut().enumerate() {
-                resumption.read(&command, index == route, &mut target.journal);
-            }
-        }
-        for (cluster, (target, resumption)) in clusters.iter().zip(&opened) {
-            on_cluster(cluster, async { self.check_resumed(&target.journal, resumption) }).await?;
-        }
-        let mut targets: Vec<_> = opened.into_iter().map(|(target, _)| target).collect();
-        targets.iter().try_for_each(|target| target.journal.save())?;
-
-        let progress = Progress::new(options);
-        progress.begin(self.file.count as u64, "sending commands");
-        let applied = self.send_all(&router, &clusters, &mut targets, from, &progress).await;
-        progress.end();
-        for Target { journal, .. } in &mut targets {
-            journal.state.finished = self.file.pipe_hash.clone().filter(|_| applied.is_ok());
-            journal.save()?;
-        }
-        applied.map(|applied| ImportOutput { applied, skipped: self.file.count - applied })
-    }
-
-    /// Returns the number of commands that this run has applied.
-    async fn send_all(
-        &self,
-        router: &Router<'_>,
-        clusters: &[GlobalArgs],
-        targets: &mut [Target],
-        from: Option<usize>,
-        progress: &Progress,
-    ) -> Result<usize> {
-        let mut applied = 0;
-        let mut unsaved: Option<usize> = None;
-        for (position, command) in (0..).zip(router.commands()) {
-            let (CommandLine { number, json }, route) = command.map_err(|error| {
-                error.hint("run the command again, without `--from-line`; it applies no line twice")
-            })?;
-            // The next command for that cluster would save its journal, but it may come much later.
-            if let Some(previous) = unsaved.take_if(|previous| *previous != route) {
-                targets[previous].journal.save()?;
-            }
-            let cluster = &clusters[route];
-            let Target { journal, first_index, connection, passed } = &mut targets[route];
-            *passed += 1;
-            if *passed <= journal.state.done {
-                continue;
-            }
-            progress.set_position(position);
-            let sent = on_cluster(cluster, send(&json, journal, connection, cluster)).await;
-            let is_pending = journal.state.pending.is_some();
-            let index = sent.map_err(|error| self.stopped_at(number, &error, is_pending, from))?;
-            applied += usize::from(index > *first_index);
-            unsaved = Some(route);
-        }
-        Ok(applied)
-    }
-
-    /// Compares a cluster with the journals of this input in `directory`.
-    async fn past(&self, directory: &Path, options: &GlobalArgs) -> Result<Past> {
-        let deadline = Instant::now() + options.timeout;
-        check_place(options, deadline).await?;
-        let History { cluster, applied_index, activations } =
-            History::of(options, deadline).await?;
-        let reinstall = activations.iter().rfind(|(_, _, is_reinstall)| *is_reinstall);
-        let reinstalled = reinstall.map_or(0, |(index, ..)| *index);
-        let kept = activations.iter().filter(|(index, ..)| *index >= reinstalled);
-        let mut activations: Vec<_> =
-            kept.map(|(index, time, _)| format!("{index} {time}")).collect();
-
-        let prefix = format!("import-{}-", hex::encode(digest(&self.file.origin)));
-        let name = format!("{prefix}{cluster}.json");
-        // A restored cluster has another id, but the same activations.
-        let is_restored = states_in(directory, &name).is_empty()
-            && states_in(directory, &prefix).iter().any(|it| activations.contains(&it.activation));
-        let (journal, activation) = (directory.join(name), activations.pop().unwrap_or_default());
-        Ok(Past { journal, applied_index, reinstalled, activation, is_restored })
-    }
-
-    fn restored(&self, clusters: &[&GlobalArgs]) -> CliError {
-        let text =
-            format!("{} was sent to the cluster from which this one was restored", self.file.name);
-        let places = clusters.iter().filter_map(|it| it.place().filter(|place| place.count > 1));
-        let places: Vec<_> = places.map(|place| place.to_string()).collect();
-        if places.is_empty() {
-            return CliError::input(text).hint(FROM_LINE_HINT);
-        }
-        let hint = format!("{FROM_LINE_HINT}, but only to the restored partitions");
-        CliError::input(text).about(&places.join(", ")).hint(hint)
-    }
-
-    /// Fails unless the file begins with the commands that earlier runs have sent to a cluster.
-    fn check_resumed(&self, journal: &Journal, resumption: &Resumption) -> Result<()> {
-        let CommandFile { name, pipe_hash, .. } = &self.file;
-        // Only the user knows whether this is the earlier input with more lines, or a new one.
-        if journal.state.finished.is_some() && journal.state.finished != *pipe_hash {
-            let text = format!("{name} begins like the input of a finished import");
-            return Err(CliError::input(text).hint(FROM_LINE_HINT));
-        }
-        let (sent, sent_hash) = journal.sent();
-        if matches!(resumption, Resumption::Continued { hash, .. } if hash != sent_hash) {
-            let text = format!(
-                "an earlier run has sent {sent} commands of {name}, and these have changed"
-            );
-            return Err(CliError::input(text).hint(FROM_LINE_HINT));
-        }
-        Ok(())
-    }
-
-    fn stopped_at(
-        &self,
-        line: usize,
-        error: &CliError,
-        is_pending: bool,
-        from: Option<usize>,
-    ) -> CliError {
-        // The flag would send its lines again.
-        let same = from.map_or("the same command", |_| "the command without `--from-line`");
-        let text = format!("stopped at line {line} of {}: {}", self.file.name, error.message());
-        let skip = format!("`--from-line {}`", line + 1);
-        let (exit, slug) = (error.exit(), error.slug());
-        if slug == Slug::OutcomeUnknown {
-            let hint = format!(
-                "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
-            );
-            CliError::new(exit, slug, text).hint(hint)
-        } else if is_pending && exit == Exit::UNREACHABLE {
-            CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text).hint(format!(
-                "run {same} again within 55 minutes; it continues, and applies no line twice"
-            ))
-        } else {
-            CliError::new(exit, slug, text)
-                .hint(format!("{same} continues at this line, and {skip} behind it"))
-        }
-    }
-}
-
-impl Target {
-    /// Opens the journal of a cluster. It is complete once the resumption has read all commands.
-    fn open(past: Past, from: Option<usize>) -> Result<(Self, Resumption)> {
-        let Past { journal, applied_index, reinstalled, activation, .. } = past;
-        let mut journal = Journal::open(journal, from.is_some())?;
-        // A reinstallation has deleted the data of earlier runs.
-        let resumption = if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
-            // Equal inputs get equal idempotency keys on any machine, unless the user asks to send them again.
-            let id = format!("{reinstalled} {:?}", from.map(|_| SystemTime::now()));
-            journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
-            Resumption::New { from }
-        } else {
-            Resumption::Continued { left: journal.sent().0, hash: String::new() }
-        };
-        Ok((Self { journal, first_index: applied_index, connection: None, passed: 0 }, resumption))
-    }
-}
-
-impl Resumption {
-    /// Takes the next command of the file. `is_own` is true if it goes to the cluster of this journal.
-    fn read(&mut self, command: &CommandLine, is_own: bool, journal: &mut Journal) {
-        let json = command.json.get();
-        match self {
-            Self::New { from } => {
-                // Different inputs can have the same commands for a partition, so all commands count.
-                journal.state.id = chained(&journal.state.id, json);
-                if is_own && Some(command.number) < *from {
-                    journal.advance(json);
-                }
-            }
-            Self::Continued { left: left @ 1.., hash } if is_own => {
-                *left -= 1;
-                *hash = chained(hash, json);
-            }
-            Self::Continued { .. } => {}
-        }
-    }
-}
-
-/// The facts that tell whether a cluster still has the data of an earlier run.
-struct History {
-    cluster: String,
-    applied_index: u64,
-    /// The index and the time of each activation, and whether it has deleted the data.
-    activations: Vec<(u64, String, bool)>,
-}
-
-impl History {
-    async fn of(options: &GlobalArgs, deadline: Instant) -> Result<Self> {
-        let topology = discover(options, deadline).await?;
-        if identity::check_operator().is_err() {
-            let endpoints = topology.session_endpoints(options.endpoints());
-            let (description, applied_index) = describe(endpoints, deadline).await?;
-            let activations = description.activations.iter();
-            let activations =
-                activations.map(|it| (it.index, rfc3339(it.time_us), it.is_reinstall));
-            let cluster = hex::encode(description.cluster);
-            return Ok(Self { cluster, applied_index, activations: activations.collect() });
-        }
-        let status = topology.request(deadline, async |admin| admin.status().await).await?;
-        let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
-        let cluster = status.cluster_id.ok_or_else(|| {
-            CliError::new(Exit::UNREACHABLE, Slug::NoLeader, "the cluster is not formed yet")
-        })?;
-        let activations = overview
-            .history
-            .into_iter()
-            .map(|it| (it.index, it.time, it.activation_kind == ActivationKindInfo::Reinstall));
-        Ok(Self {
-            cluster,
-            applied_index: overview.applied_index,
-            activations: activations.collect(),
-        })
-    }
-}
-
-/// Repeats the next command of the journal until it has an outcome or its time ends. Returns its log index.
-async fn send(
-    json: &RawValue,
-    journal: &mut Journal,
-    connection: &mut Option<KeyedConnection>,
-    options: &GlobalArgs,
-) -> Result<u64> {
-    let deadline = Instant::now() + options.timeout;
-    let mut failures = 0;
-    loop {
-        let attempt = async {
-            let mut leader = match connection.take() {
-                Some(leader) => leader,
-                None => KeyedConnection::open(options, failures, deadline).await?,
-            };
-            let frame = leader.encode(journal.key(), json, deadline).await?;
-            journal.begin(json.get())?;
-            let outcome = leader.send(frame, deadline).await?;
-            *connection = Some(leader);
-            Ok::<_, CliError>(outcome)
-        };
-        match Box::pin(attempt).await {
-            Ok(KeyedOutcome::Applied(index)) => {
-                journal.advance(json.get());
-                return Ok(index);
-            }
-            Ok(KeyedOutcome::Refused(error)) => {
-                journal.note_refusal();
-                return Err(error);
-            }
-            Err(error)
-                if error.exit() != Exit::UNREACHABLE
-                    || Instant::now() + RETRY_PAUSE >= deadline =>
-            {
-                return Err(error);
-            }
-            Err(_) => failures += 1,
-        }
-        sleep(RETRY_PAUSE).await;
-    }
+    Ok(())
 }
 
 fn state_directory() -> Result<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    let missing = || CliError::host("set HOME or XDG_STATE_HOME, to keep the progress there");
-    state.map(|it| it.join("quorate")).ok_or_else(missing)
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    if let Some(state) = variable("XDG_STATE_HOME") {
+        return Ok(state.join("quorate"));
+    }
+    match variable("HOME") {
+        Some(home) => Ok(home.join(".local/state/quorate")),
+        None => Err(CliError::host("set HOME or XDG_STATE_HOME, to keep the progress there")),
+    }
+}
+
+/// Fails if a cluster was restored after an earlier run. Only the user can find out which commands have survived.
+fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
+    let restored: Vec<_> = pasts.iter().filter(|past| past.is_restored).collect();
+    if restored.is_empty() {
+        return Ok(());
+    }
+    let text = format!("{} was sent to the cluster from which this one was restored", file.name);
+    let places = restored.iter().filter_map(|past| past.cluster.place());
+    let partition_names: Vec<_> =
+        places.filter(|place| place.count > 1).map(ToString::to_string).collect();
+    if partition_names.is_empty() {
+        return Err(CliError::input(text).hint(FROM_LINE_HINT));
+    }
+    let hint = format!("{FROM_LINE_HINT}, but only to the restored partitions");
+    Err(CliError::input(text).about(&partition_names.join(", ")).hint(hint))
+}
+
+/// Gets the schema of the active module. Only an import into several partitions cannot do without it.
+async fn find_schema(partitions: &Partitions, deadline: Instant) -> Result<Option<Schema>> {
+    match partitions.described_schema(deadline).await {
+        Ok(schema) => Ok(Some(schema)),
+        // A module may have no schema, and a node of an old release does not describe it.
+        Err(error) if partitions.count() == 1 && error.exit() != Exit::UNREACHABLE => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn open_targets(pasts: Vec<Past<'_>>, from_line: Option<usize>) -> Result<Vec<Target<'_>>> {
+    let is_any_restored = pasts.iter().any(|past| past.is_restored);
+    let mut targets = Vec::new();
+    for past in pasts {
+        let cluster = past.cluster;
+        // After a restore, `from_line` concerns only the restored partitions. The others have lost nothing.
+        let own_from_line = if is_any_restored && !past.is_restored { None } else { from_line };
+        let target = Target::open(past, own_from_line);
+        targets.push(target.map_err(|error| cluster.name_partition(error))?);
+    }
+    Ok(targets)
+}
+
+/// Reads the whole file, so that each target knows where it continues. Saves the journals only if all of them fit the
+/// file.
+fn resume_targets(
+    targets: &mut [Target<'_>],
+    file: &CommandFile,
+    router: &Router<'_>,
+) -> Result<()> {
+    for command in router.commands() {
+        let command = command?;
+        for (target_index, target) in targets.iter_mut().enumerate() {
+            if target_index == command.target_index {
+                target.read_own_command(&command.line);
+            } else {
+                target.read_other_command(&command.line);
+            }
+        }
+    }
+    for target in targets.iter() {
+        if let Err(why) = target.check_input(file) {
+            return Err(target.cluster.name_partition(CliError::input(why).hint(FROM_LINE_HINT)));
+        }
+    }
+    targets.iter().try_for_each(Target::save_journal)
+}
+
+/// Returns the number of commands that this run has applied.
+async fn send_all(
+    targets: &mut [Target<'_>],
+    file: &CommandFile,
+    router: &Router<'_>,
+    from_line: Option<usize>,
+    progress: &dyn Progress,
+) -> Result<usize> {
+    let mut applied = 0;
+    // The index of the target whose last command is applied, but is still pending in the file of its journal.
+    let mut unsaved: Option<usize> = None;
+    for (position, command) in router.commands().enumerate() {
+        let RoutedCommand { line, target_index } = command.map_err(|error| {
+            error.hint("run the command again, without `--from-line`; it applies no line twice")
+        })?;
+        // The next command for that target would save its journal, but it may come much later.
+        if let Some(previous) = unsaved
+            && previous != target_index
+        {
+            targets[previous].save_journal()?;
+            unsaved = None;
+        }
+
+        let target = &mut targets[target_index];
+        if target.skip_if_done() {
+            continue;
+        }
+        progress.set_position(position as u64);
+        let cluster = target.cluster;
+        let result = cluster.naming_errors(target.send(&line.json)).await;
+        match result {
+            Ok(Applied::InThisRun) => applied += 1,
+            Ok(Applied::InEarlierRun) => {}
+            Err(error) => return Err(stopped_at(line.number, file, target, from_line, &error)),
+        }
+        unsaved = Some(target_index);
+    }
+    Ok(applied)
+}
+
+/// Returns the error for a command that has failed, with advice on how to continue.
+fn stopped_at(
+    line: usize,
+    file: &CommandFile,
+    target: &Target<'_>,
+    from_line: Option<usize>,
+    error: &CliError,
+) -> CliError {
+    let text = format!("stopped at line {line} of {}: {}", file.name, error.message());
+    let skip = format!("`--from-line {}`", line + 1);
+    let rerun = match from_line {
+        None => "the same command",
+        // The flag would send its lines again.
+        Some(_) => "the command without `--from-line`",
+    };
+
+    // It is too late to repeat the command safely.
+    if error.slug() == Slug::OutcomeUnknown {
+        let hint = format!(
+            "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
+        );
+        return CliError::new(error.exit(), error.slug(), text).hint(hint);
+    }
+    // The command was sent but not answered. Repeating it is safe while the cluster remembers its idempotency key.
+    if target.has_pending_command() && error.exit() == Exit::UNREACHABLE {
+        let hint =
+            format!("run {rerun} again within 55 minutes; it continues, and applies no line twice");
+        return CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text).hint(hint);
+    }
+    let hint = format!("{rerun} continues at this line, and {skip} after it");
+    CliError::new(error.exit(), error.slug(), text).hint(hint)
 }

@@ -1,36 +1,94 @@
-//! Sends commands with an idempotency key to the leader. They need no session.
+//! Sends commands with an idempotency key to the leader. They need no session, and repeating them is safe.
 
 use std::time::Duration;
 
-use quorate_admin_api::PayloadKind;
 use quorate_client::NodeConnection;
+use quorate_core::module::PayloadKind;
 use quorate_protocol::v2::{ClientMessage, KeyLifetime, Outcome, ServerMessage};
 use serde_json::value::RawValue;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::identity;
-use super::partitions::describe;
-use super::session::{application_error, attempt_timeout, trap_error};
-use super::topology::{connect, discover};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::payload::UserPayload;
-use crate::payload::converter::PayloadConverter;
+use crate::call_errors::{application_error, trap_error};
+use crate::session::attempt_timeout;
+use crate::{CliError, Cluster, Exit, PayloadConverter, Result, Slug, UserPayload};
 
 /// The cluster remembers an idempotency key for an hour. The rest is left for the last attempt.
 pub(crate) const REPEATABLE_TIME: Duration = Duration::from_secs(55 * 60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(crate) struct KeyedCommand {
+    pub(crate) idempotency_key: [u8; 16],
+    /// Tells a repeat from a different command with the same idempotency key.
+    pub(crate) fingerprint: [u8; 16],
+    pub(crate) payload: UserPayload,
+}
+
+impl KeyedCommand {
+    pub(crate) fn from_json(idempotency_key: [u8; 16], json: &RawValue) -> Self {
+        let payload = UserPayload::Json(json.to_owned());
+        Self { idempotency_key, fingerprint: digest(json.get()), payload }
+    }
+}
 
 /// The final outcome of a command.
 pub(crate) enum KeyedOutcome {
     /// Has the index of the log entry, or 0 for some repeats.
     Applied(u64),
+    /// The cluster gives this answer to every repeat.
     Refused(CliError),
 }
 
-/// A connection for one command at a time. Drop it after an error. The exit code [`Exit::UNREACHABLE`] means that
-/// a new connection may succeed.
-pub(crate) struct KeyedConnection {
+/// Sends one command at a time, and keeps its connection between commands.
+pub(crate) struct KeyedSender {
+    cluster: Cluster,
+    connection: Option<KeyedConnection>,
+}
+
+impl KeyedSender {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
+        Self { cluster: cluster.clone(), connection: None }
+    }
+
+    /// Repeats a command until it has an outcome, or until the cluster's timeout. `before_sending` runs each time
+    /// just before the command leaves this process.
+    ///
+    /// # Errors
+    /// If `before_sending` has run, the command may have been applied.
+    pub(crate) async fn send(
+        &mut self,
+        command: &KeyedCommand,
+        mut before_sending: impl FnMut() -> Result<()>,
+    ) -> Result<KeyedOutcome> {
+        let deadline = self.cluster.deadline();
+        let mut failures = 0;
+        loop {
+            let attempt = async {
+                let mut connection = match self.connection.take() {
+                    Some(connection) => connection,
+                    None => KeyedConnection::open(&self.cluster, failures, deadline).await?,
+                };
+                let frame = connection.encode(command, deadline).await?;
+                before_sending()?;
+                let outcome = connection.send(frame, deadline).await?;
+                self.connection = Some(connection);
+                Ok::<_, CliError>(outcome)
+            };
+            let error = match Box::pin(attempt).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => error,
+            };
+            if error.exit() != Exit::UNREACHABLE || Instant::now() + RETRY_PAUSE >= deadline {
+                return Err(error);
+            }
+            failures += 1;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// A connection to the leader. It is dropped after an error. The exit code [`Exit::UNREACHABLE`] means that a new
+/// connection may succeed.
+struct KeyedConnection {
     connection: NodeConnection,
     converter: PayloadConverter,
     /// The hash of the active module.
@@ -40,62 +98,35 @@ pub(crate) struct KeyedConnection {
 impl KeyedConnection {
     /// Connects to the leader. After `failures`, tries the given endpoints in turn, because the address that
     /// the leader names may be out of reach.
-    pub(crate) async fn open(
-        options: &GlobalArgs,
-        failures: usize,
-        deadline: Instant,
-    ) -> Result<Self> {
-        super::via::check_client_port()?;
-        let topology = discover(options, deadline).await?;
-        let endpoints = topology.session_endpoints(options.endpoints());
-        let mut module = [0; 32];
-        if identity::check_operator().is_ok() {
-            let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
-            hex::decode_to_slice(overview.active.unwrap_or_default(), &mut module)
-                .map_err(|_| not_now("no module is active yet"))?;
-        } else {
-            module = describe(endpoints.clone(), deadline).await?.0.module;
+    async fn open(cluster: &Cluster, failures: usize, deadline: Instant) -> Result<Self> {
+        cluster.check_client_access()?;
+        let discovery = cluster.discover(deadline).await?;
+        let module = discovery.active_module(deadline).await?;
+        let endpoints = discovery.session_endpoints();
+        let endpoint = &endpoints[failures % endpoints.len()];
+        match timeout(attempt_timeout(deadline), cluster.connect(endpoint)).await {
+            Ok(Ok(connection)) => Ok(Self { connection, converter: discovery.converter(), module }),
+            Ok(Err(error)) => Err(CliError::unreachable(error.to_string())),
+            Err(_) => Err(CliError::unreachable("no connection in time")),
         }
-        let connecting = connect(&endpoints[failures % endpoints.len()]);
-        let connection = timeout_at(Instant::now() + attempt_timeout(deadline), connecting).await;
-        let connection =
-            connection.map_err(|_| not_now("no connection in time"))?.map_err(not_now)?;
-        Ok(Self { connection, converter: PayloadConverter::new(&topology), module })
     }
 
-    /// Returns the frame for [`Self::send`].
-    pub(crate) async fn encode(
-        &self,
-        key: [u8; 16],
-        json: &RawValue,
-        deadline: Instant,
-    ) -> Result<Vec<u8>> {
-        let command = UserPayload::Json(json.to_owned());
-        let payload = self.converter.to_bytes(PayloadKind::Command, command, deadline).await?;
-        self.frame(key, digest(json.get()), payload)
-    }
-
-    /// Like [`Self::encode`], for a command that needs no conversion.
-    pub(super) fn frame(
-        &self,
-        key: [u8; 16],
-        fingerprint: [u8; 16],
-        payload: Vec<u8>,
-    ) -> Result<Vec<u8>> {
+    async fn encode(&self, command: &KeyedCommand, deadline: Instant) -> Result<Vec<u8>> {
+        let payload = command.payload.clone();
         let message = ClientMessage::KeyedCommand {
             correlation: 1,
-            key,
+            key: command.idempotency_key,
             lifetime: KeyLifetime::Hours,
-            fingerprint,
+            fingerprint: command.fingerprint,
             module: self.module,
             session: None,
-            payload,
+            payload: self.converter.to_bytes(PayloadKind::Command, payload, deadline).await?,
         };
         message.encode().map_err(|error| CliError::input(error.to_string()))
     }
 
     /// Makes one attempt. After an error, the command may have been applied.
-    pub(crate) async fn send(&mut self, frame: Vec<u8>, deadline: Instant) -> Result<KeyedOutcome> {
+    async fn send(&mut self, frame: Vec<u8>, deadline: Instant) -> Result<KeyedOutcome> {
         let NodeConnection { outgoing, incoming } = &mut self.connection;
         let exchange = async {
             outgoing.send(frame).await.ok()?;
@@ -106,32 +137,32 @@ impl KeyedConnection {
                 }
             }
         };
-        let answer = timeout_at(Instant::now() + attempt_timeout(deadline), exchange).await;
-        let (index, outcome) =
-            answer.ok().flatten().ok_or_else(|| not_now("the leader has not answered"))?;
+        let Ok(Some((index, outcome))) = timeout(attempt_timeout(deadline), exchange).await else {
+            return Err(CliError::unreachable("the leader has not answered"));
+        };
         let refused = |slug, text: &str| CliError::new(Exit::REFUSED, slug, text);
-        Ok(KeyedOutcome::Refused(match outcome {
+        match outcome {
             // The cluster keeps no large response, but knows that its command has succeeded.
-            Outcome::Success { .. } | Outcome::Evicted => return Ok(KeyedOutcome::Applied(index)),
+            Outcome::Success { .. } | Outcome::Evicted => Ok(KeyedOutcome::Applied(index)),
             Outcome::ApplicationError { code, payload } => {
-                application_error(&self.converter, code, payload, deadline).await
+                let error = application_error(&self.converter, code, payload, deadline).await;
+                Ok(KeyedOutcome::Refused(error))
             }
-            Outcome::Trapped { code } => trap_error(code),
+            Outcome::Trapped { code } => Ok(KeyedOutcome::Refused(trap_error(code))),
             Outcome::TooLarge { bytes_max } => {
-                refused(Slug::NotApplied, &format!("a command has at most {bytes_max} bytes"))
+                let text = format!("a command has at most {bytes_max} bytes");
+                Ok(KeyedOutcome::Refused(refused(Slug::NotApplied, &text)))
             }
             Outcome::Conflict => {
-                return Err(refused(Slug::NotApplied, "another command was sent in its place"));
+                Err(refused(Slug::NotApplied, "another command was sent in its place"))
             }
-            Outcome::Forbidden => {
-                return Err(refused(Slug::NotAllowed, "your identity may not send this"));
-            }
-            Outcome::Migrating => return Err(not_now("a migration is changing the data")),
+            Outcome::Forbidden => Err(refused(Slug::NotAllowed, "your identity may not send this")),
+            Outcome::Migrating => Err(CliError::unreachable("a migration is changing the data")),
             Outcome::Overloaded { .. } => {
-                return Err(not_now("the cluster is busy, or has no room"));
+                Err(CliError::unreachable("the cluster is busy, or has no room"))
             }
-            _ => return Err(not_now("the cluster has no leader")),
-        }))
+            _ => Err(CliError::unreachable("the cluster has no leader")),
+        }
     }
 }
 
@@ -140,8 +171,4 @@ pub(crate) fn digest(text: &str) -> [u8; 16] {
     let mut digest = [0; 16];
     digest.copy_from_slice(&blake3::hash(text.as_bytes()).as_bytes()[..16]);
     digest
-}
-
-fn not_now(text: impl Into<String>) -> CliError {
-    CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text)
 }

@@ -4,20 +4,15 @@ use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
 
-use super::admin_api::AdminClient;
-use super::http::RequestError;
-use super::topology::discover_leader;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
+use crate::{AdminClient, CliError, Cluster, Exit, RequestError, Result, Slug};
 
-/// Pause after the first attempt. It doubles, because a request can have a whole module.
+/// Backoff after the first attempt. It doubles, because a request can contain a whole module.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Policy for a request that the leader may have done, but did not confirm.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum UnconfirmedPolicy {
+pub enum UnconfirmedPolicy {
     /// Retry: the request changes nothing that users notice.
     Retry,
     /// Retry, because doing the request twice has no further effect. If no attempt succeeds, the
@@ -32,12 +27,12 @@ pub(crate) enum UnconfirmedPolicy {
 enum NextStep {
     /// Retry at this admin address, which belongs to the new leader.
     FollowLeader(String),
-    /// Find the leader again, and retry. The error is for the case that the time is over.
+    /// Find the leader again, and retry. The error is reported if the deadline has passed.
     Retry(CliError),
     Fail(CliError),
 }
 
-/// The end of the time for some requests. Work that makes progress can postpone it. A clone is the same deadline.
+/// A deadline that is postponed while work makes progress. All clones share one deadline.
 #[derive(Debug, Clone)]
 pub(crate) struct MovableDeadline(watch::Sender<Instant>);
 
@@ -52,42 +47,61 @@ impl MovableDeadline {
     }
 }
 
-/// Remembers the leader between requests.
-#[derive(Debug)]
-pub(crate) struct LeaderClient<'a> {
-    options: &'a GlobalArgs,
-    pub(crate) deadline: MovableDeadline,
-    admin: Option<String>,
-    /// The given endpoints, and those of the members that were found last. Empty until a node has answered.
-    members: Vec<String>,
-}
-
-impl<'a> LeaderClient<'a> {
-    pub(crate) fn new(options: &'a GlobalArgs, deadline: Instant) -> Self {
-        let deadline = MovableDeadline(watch::Sender::new(deadline));
-        Self { options, deadline, admin: None, members: Vec::new() }
+impl Cluster {
+    /// Sends a request to the leader, and retries within the timeout while the leader changes.
+    ///
+    /// # Errors
+    /// The leader refused, or there is no leader, or the outcome is unknown.
+    pub async fn ask_leader<T>(
+        &self,
+        unconfirmed: UnconfirmedPolicy,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        self.leader(self.deadline()).request(unconfirmed, send).await
     }
 
+    /// Returns a client for several requests that share a deadline.
+    pub(crate) fn leader(&self, deadline: Instant) -> LeaderClient {
+        LeaderClient {
+            cluster: self.clone(),
+            deadline: MovableDeadline(watch::Sender::new(deadline)),
+            admin: None,
+            known_endpoints: None,
+        }
+    }
+}
+
+/// Remembers the leader between requests.
+#[derive(Debug)]
+pub(crate) struct LeaderClient {
+    cluster: Cluster,
+    pub(crate) deadline: MovableDeadline,
+    /// The admin address for the next attempt. `None` if the leader must be found first.
+    admin: Option<String>,
+    /// The given endpoints, and those of the members that were found last. `None` until a node has answered.
+    known_endpoints: Option<Vec<String>>,
+}
+
+impl LeaderClient {
     /// Sends the next request to this admin address first.
     pub(crate) fn at(self, admin: String) -> Self {
         Self { admin: Some(admin), ..self }
     }
 
-    /// Returns the admin address of the leader. Prefers one that has not `failed`.
-    async fn find(&mut self, failed: &[String]) -> Result<String> {
-        let endpoints = match &self.members[..] {
-            [] => self.options.endpoints(),
-            members => members.to_vec(),
-        };
-        let topology = discover_leader(endpoints, failed, self.deadline.get()).await?;
-        self.members = topology.all_endpoints(self.options.endpoints());
-        topology.leader_admin().ok_or_else(|| no_leader("no node leads"))
+    /// Returns the admin address of the leader. Prefers one that has not just `failed`.
+    async fn find(&mut self, failed: Option<&str>) -> Result<String> {
+        if let Some(admin) = self.admin.take() {
+            return Ok(admin);
+        }
+        let endpoints = self.known_endpoints.as_deref().unwrap_or_else(|| self.cluster.endpoints());
+        let discovery =
+            self.cluster.discover_leader(endpoints, failed, self.deadline.get()).await?;
+        self.known_endpoints = Some(discovery.all_endpoints());
+        let leader = discovery.leader().ok_or_else(|| no_leader("no node leads"))?;
+        Ok(leader.admin.clone())
     }
 
-    /// Sends a request, and retries until the deadline while the leader changes.
-    ///
-    /// # Errors
-    /// The leader refused, or there is no leader, or the outcome is unknown.
+    /// Like [`Cluster::ask_leader`], until the deadline of this client.
     pub(crate) async fn request<T>(
         &mut self,
         unconfirmed: UnconfirmedPolicy,
@@ -96,24 +110,22 @@ impl<'a> LeaderClient<'a> {
         // If one attempt has an unknown outcome, so has the whole request.
         let mut unknown: Option<CliError> = None;
         let mut pause = RETRY_PAUSE;
-        let mut failed = Vec::new();
+        let mut failed = None;
         loop {
-            let admin = match self.admin.take() {
-                Some(admin) => Ok(admin),
-                None => self.find(&failed).await,
-            };
-            let next = match admin {
+            let next = match self.find(failed.as_deref()).await {
                 // If no node has ever answered, the endpoints are probably wrong.
-                Err(error) if self.members.is_empty() => return Err(unknown.unwrap_or(error)),
+                Err(error) if self.known_endpoints.is_none() => {
+                    return Err(unknown.unwrap_or(error));
+                }
                 Err(error) => NextStep::Retry(error),
-                Ok(admin) => match send(AdminClient::new(&admin, self.deadline.get())).await {
+                Ok(admin) => match send(self.cluster.node(&admin, self.deadline.get())).await {
                     Ok(answer) => {
                         self.admin = Some(admin);
                         return Ok(answer);
                     }
                     Err(error) => {
                         let next = next_step(&admin, error, unconfirmed);
-                        failed = vec![admin];
+                        failed = Some(admin);
                         next
                     }
                 },
@@ -145,15 +157,6 @@ impl<'a> LeaderClient<'a> {
     }
 }
 
-/// Sends one request to the leader, within `--timeout`. See [`LeaderClient::request`].
-pub(crate) async fn ask_leader<T>(
-    options: &GlobalArgs,
-    unconfirmed: UnconfirmedPolicy,
-    send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
-) -> Result<T> {
-    LeaderClient::new(options, Instant::now() + options.timeout).request(unconfirmed, send).await
-}
-
 fn next_step(admin: &str, error: RequestError, unconfirmed: UnconfirmedPolicy) -> NextStep {
     match error {
         RequestError::NotSent(why) => NextStep::Retry(unreachable(admin, &why)),
@@ -167,10 +170,9 @@ fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextSt
     match (error.known_code(), error.leader.take()) {
         (Some(NotLeader), Some(leader)) => NextStep::FollowLeader(leader),
         (Some(NotLeader | NoLeader), _) => NextStep::Retry(no_leader(&error.message)),
-        (Some(OutcomeUnknown | Timeout), _) => after_unconfirmed(
-            CliError::new(Exit::UNREACHABLE, Slug::Unreachable, error.message),
-            unconfirmed,
-        ),
+        (Some(OutcomeUnknown | Timeout), _) => {
+            after_unconfirmed(CliError::unreachable(error.message), unconfirmed)
+        }
         (Some(Busy | NotRunning | Migrating), _) => NextStep::Retry(error.into()),
         _ => NextStep::Fail(error.into()),
     }
@@ -187,8 +189,7 @@ fn after_unconfirmed(error: CliError, unconfirmed: UnconfirmedPolicy) -> NextSte
 }
 
 fn unreachable(admin: &str, why: &str) -> CliError {
-    let text = format!("the leader does not answer at {admin}: {why}");
-    CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text)
+    CliError::unreachable(format!("the leader does not answer at {admin}: {why}"))
 }
 
 fn no_leader(text: &str) -> CliError {

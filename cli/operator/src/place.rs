@@ -1,104 +1,142 @@
-//! Reads and sets the place that a cluster has stored.
+//! The place of a cluster: its service, and its number among the partitions.
+//!
+//! The file of services *lists* a place, and the module's library *stores* one in the data. If the two differ, calls
+//! would reach the wrong partition, so they are refused.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use quorate_admin_api::{EntrySelection, PlaceInfo, ServiceInfo};
-use quorate_schema::Schema;
+use quorate_admin_api::{EntrySelection, ServiceInfo};
+use quorate_gateway::place::ExpectedPlace;
+use quorate_schema::Place;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::admin_api::AdminClient;
-use super::keyed::{KeyedConnection, KeyedOutcome, digest};
-use super::leader::{LeaderClient, UnconfirmedPolicy, ask_leader};
-use super::partitions::wrong_place;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::services::Place;
+use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
+use crate::leader::LeaderClient;
+use crate::{
+    AdminClient, CliError, Cluster, Discovery, Exit, Result, Slug, UnconfirmedPolicy, UserPayload,
+};
 
-/// The name of the reserved command.
-const PLACE: &str = "quorate.place";
+/// The reserved command that stores a place.
+const PLACE_COMMAND: &str = "quorate.place";
 /// The library keeps this collection until the data depends on the number of partitions.
-const UNUSED: &str = "quorate.unused";
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const UNUSED_MARKER: &str = "quorate.unused";
+
+impl Cluster {
+    /// Returns the listed place, as nodes check it.
+    pub(crate) fn expected_place(&self) -> Option<ExpectedPlace> {
+        self.place().map(|place| ExpectedPlace { partition: place.partition, count: place.count })
+    }
+
+    /// Fails if the cluster has stored the name of a different service. Nodes compare only the numbers.
+    fn check_service_name(&self, stored: Option<&Place>) -> Result<()> {
+        match (self.place(), stored) {
+            (Some(listed), Some(stored)) if listed.service != stored.service => Err(wrong_place(
+                format!("the cluster belongs to {}, not to {}", stored.service, listed.service),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns true if a cluster without a place can still become one of several partitions.
+    pub(crate) async fn is_unused(&self) -> Result<bool> {
+        let marker = EntrySelection { collection: UNUSED_MARKER.to_owned(), ..Default::default() };
+        let get_marker = async |node: AdminClient| node.entries(&marker).await;
+        let has_marker = match self.ask_leader(UnconfirmedPolicy::Retry, get_marker).await {
+            Ok(found) => !found.data.entries.is_empty(),
+            // Such a release has no places.
+            Err(error) if error.slug() == Slug::NodeTooOld => false,
+            Err(error) => return Err(error),
+        };
+        if has_marker {
+            return Ok(true);
+        }
+        let get_collections = async |node: AdminClient| node.collections(false).await;
+        let found = self.ask_leader(UnconfirmedPolicy::Retry, get_collections).await?;
+        Ok(found.data.collections.is_empty())
+    }
+
+    /// Stores a place. The active module must have a key, a message or an outbox. Repeating this changes
+    /// nothing. It needs no session, which the module might refuse.
+    pub(crate) async fn store_place(&self, place: &Place) -> Result<()> {
+        let Place { service, partition, count } = place;
+        let json = json!({ PLACE_COMMAND: { "service": service, "partition": partition, "count": count } });
+        // The cluster would answer an old idempotency key from its memory, also after a reinstallation.
+        let unique = digest(&format!("{place} {:?}", SystemTime::now()));
+        let command = KeyedCommand {
+            idempotency_key: unique,
+            fingerprint: unique,
+            payload: UserPayload::Bytes(json.to_string().into_bytes()),
+        };
+        match KeyedSender::new(self).send(&command, || Ok(())).await {
+            Ok(KeyedOutcome::Applied(_)) => Ok(()),
+            Ok(KeyedOutcome::Refused(error)) => {
+                Err(wrong_place(format!("cannot set the place: {}", error.message())))
+            }
+            Err(error) => Err(error.about("cannot set the place")),
+        }
+    }
+}
+
+impl Discovery {
+    /// Checks the whole place, for calls without a session.
+    pub(crate) async fn check_place(&self, deadline: Instant) -> Result<()> {
+        let cluster = &self.cluster;
+        let Some(expected) = cluster.expected_place() else { return Ok(()) };
+        let check_at = async |endpoints| {
+            let stored = match cluster.describe(endpoints, deadline).await {
+                Ok(described) => described.description.place,
+                Err(error) if error.slug() == Slug::NodeTooOld && expected.count == 1 => {
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            };
+            expected.check(stored.as_ref()).map_err(wrong_place)?;
+            cluster.check_service_name(stored.as_ref())
+        };
+        match check_at(self.all_endpoints()).await {
+            // The node may lag behind the leader.
+            Err(error) if error.slug() == Slug::WrongPlace => {
+                check_at(cluster.discover(deadline).await?.session_endpoints()).await
+            }
+            result => result,
+        }
+    }
+
+    /// Checks only the name of the service, before a session is opened.
+    pub(crate) async fn check_service(&self, deadline: Instant) -> Result<()> {
+        if self.cluster.place().is_none() {
+            return Ok(());
+        }
+        match self.cluster.describe(self.session_endpoints(), deadline).await {
+            Ok(described) => self.cluster.check_service_name(described.description.place.as_ref()),
+            // The attempt to open the session says why no node answers.
+            Err(_) => Ok(()),
+        }
+    }
+}
 
 /// Returns the stored place and the stuck pairs. Works with any module, and with none.
-pub(crate) async fn service_info(mut leader: LeaderClient<'_>) -> Result<ServiceInfo> {
-    let get = async |admin: AdminClient| admin.service().await;
-    match leader.request(UnconfirmedPolicy::Retry, get).await {
+pub(crate) async fn service_info(mut leader: LeaderClient) -> Result<ServiceInfo> {
+    match leader.request(UnconfirmedPolicy::Retry, async |node| node.service().await).await {
         // Such a release has no services.
         Err(error) if error.slug() == Slug::NodeTooOld => Ok(ServiceInfo::default()),
         info => info,
     }
 }
 
-/// Fails if a cluster has stored another place than the file of services gives it.
-pub(crate) fn check_stored(listed: &Place, stored: &PlaceInfo) -> Result<(), String> {
-    let PlaceInfo { service, partition, count } = stored;
-    if (service, partition, count) == (&listed.service, &listed.partition, &listed.count) {
+/// Fails with the reason if the stored place differs from the listed one.
+pub(crate) fn check_stored(listed: &Place, stored: &Place) -> Result<(), String> {
+    if listed == stored {
         return Ok(());
     }
+    let Place { service, partition, count } = stored;
     Err(format!("the cluster is partition {partition} of {count} of {service}"))
 }
 
-/// Fails unless a module with this schema can run in several partitions.
-pub(crate) fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
-    let problem = match schema.filter(|schema| schema.takes_a_place()) {
-        None => "the module has no key, message or outbox, so it cannot be a partition".to_owned(),
-        Some(schema) => match schema.misrouted_message() {
-            Some(name) => format!("the outbox self/{name} must name the same key as its handler"),
-            None => return Ok(()),
-        },
-    };
-    Err(CliError::input(problem).hint("docs/build/messages.md shows how to name a key"))
-}
-
-/// Returns true if a cluster without a place can still become one of several partitions.
-pub(crate) async fn is_unused(cluster: &GlobalArgs) -> Result<bool> {
-    let get = async |admin: AdminClient| admin.collections(false).await;
-    Ok(first_value(UNUSED, cluster).await?.is_some()
-        || ask_leader(cluster, UnconfirmedPolicy::Retry, get).await?.data.collections.is_empty())
-}
-
-async fn first_value(collection: &str, cluster: &GlobalArgs) -> Result<Option<String>> {
-    let selection = EntrySelection { collection: collection.to_owned(), ..Default::default() };
-    let get = async |admin: AdminClient| admin.entries(&selection).await;
-    match ask_leader(cluster, UnconfirmedPolicy::Retry, get).await {
-        Ok(found) => Ok(found.data.entries.into_iter().next().map(|entry| entry.value)),
-        // Such a release has no places.
-        Err(error) if error.slug() == Slug::NodeTooOld => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Gives a cluster its place. The active module must have a key, a message or an outbox. Repeating this changes
-/// nothing. It needs no session, which the module might refuse.
-pub(crate) async fn set_place(cluster: &GlobalArgs, place: &Place) -> Result<()> {
-    let Place { service, partition, count } = place;
-    let command = json!({ PLACE: { "service": service, "partition": partition, "count": count } });
-    let deadline = Instant::now() + cluster.timeout;
-    let mut failures = 0;
-    loop {
-        let attempt = async {
-            let mut leader = KeyedConnection::open(cluster, failures, deadline).await?;
-            // The cluster would answer an old idempotency key from its memory, also after a reinstallation.
-            let key = digest(&format!("{place} {:?}", SystemTime::now()));
-            let frame = leader.frame(key, key, command.to_string().into_bytes())?;
-            leader.send(frame, deadline).await
-        };
-        match Box::pin(attempt).await {
-            Ok(KeyedOutcome::Applied(_)) => return Ok(()),
-            Ok(KeyedOutcome::Refused(error)) => {
-                return Err(wrong_place(format!("cannot set the place: {}", error.message())));
-            }
-            Err(error)
-                if error.exit() != Exit::UNREACHABLE
-                    || Instant::now() + RETRY_PAUSE >= deadline =>
-            {
-                return Err(error.about("cannot set the place"));
-            }
-            Err(_) => failures += 1,
-        }
-        sleep(RETRY_PAUSE).await;
-    }
+pub(crate) fn wrong_place(text: impl Into<String>) -> CliError {
+    CliError::new(Exit::REFUSED, Slug::WrongPlace, text).hint(
+        "the file of services must list all partitions, in their order; a new service gets its places\n\
+         from `quorate --service NAME module deploy`",
+    )
 }

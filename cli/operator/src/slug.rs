@@ -4,22 +4,22 @@ macro_rules! slugs {
     ($($name:ident = $text:literal,)*) => {
         /// Stable names of errors. Each has a page in docs/errors.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Slug {
+        pub enum Slug {
             $($name,)*
         }
 
         impl Slug {
             /// All slugs with their pages.
-            pub(crate) const PAGES: &[(Self, &str)] = &[
+            pub const PAGES: &[(Self, &str)] = &[
                 $((Self::$name, include_str!(concat!("../../../docs/errors/", $text, ".md"))),)*
             ];
 
-            pub(crate) fn of(text: &str) -> Option<Self> {
+            pub fn of(text: &str) -> Option<Self> {
                 let mut pages = Self::PAGES.iter();
                 pages.find(|(slug, _)| slug.text() == text).map(|(slug, _)| *slug)
             }
 
-            pub(crate) fn text(self) -> &'static str {
+            pub fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
                 }
@@ -99,12 +99,52 @@ slugs! {
     WrongPlace = "wrong-place",
 }
 
-pub(crate) fn page_of(slug: Slug) -> Option<&'static str> {
+/// The rules of admission. A node refuses a module with the name of the rule that it breaks.
+const ADMISSION_RULES: &[&str] = &[
+    "module-abi",
+    "module-component",
+    "module-empty",
+    "module-export",
+    "module-feature",
+    "module-import",
+    "module-invalid",
+    "module-limit",
+    "module-manifest",
+    "module-memory",
+    "module-not-wasm",
+    "module-segment",
+    "module-stack",
+    "module-start",
+    "module-table",
+    "module-text",
+    "module-too-large",
+    "module-truncated",
+];
+
+pub(crate) fn is_admission_rule(name: &str) -> bool {
+    ADMISSION_RULES.contains(&name)
+}
+
+pub fn page_of(slug: Slug) -> Option<&'static str> {
     Slug::PAGES.iter().find(|(other, _)| *other == slug).map(|(_, page)| *page)
 }
 
-/// Admission rules, such as `module-import`, share the page of `module-rejected`, which lists them.
-pub(crate) fn page_of_rule(name: &str) -> Option<&'static str> {
-    let page = page_of(Slug::ModuleRejected)?;
-    (name.starts_with("module-") && page.contains(&format!("`{name}`"))).then_some(page)
+/// Returns the page for an admission rule, such as `module-import`. They share the page of `module-rejected`.
+pub fn page_of_rule(name: &str) -> Option<&'static str> {
+    if is_admission_rule(name) { page_of(Slug::ModuleRejected) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn page_of_rejected_modules_lists_exactly_the_admission_rules() {
+        let page = page_of(Slug::ModuleRejected).unwrap();
+        let listed: BTreeSet<_> =
+            page.split('`').filter(|part| part.starts_with("module-")).collect();
+        assert_eq!(listed, ADMISSION_RULES.iter().copied().collect());
+    }
 }

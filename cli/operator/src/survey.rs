@@ -10,11 +10,8 @@ use quorate_protocol::NodeId;
 use quorate_protocol::v2::Member;
 use tokio::time::Instant;
 
-use super::admin_api::AdminClient;
-use super::http::RequestError;
-use super::topology::discover_all;
-use crate::error::Result;
-use crate::options::GlobalArgs;
+use crate::discovery::EndpointAnswer;
+use crate::{Cluster, RequestError, Result};
 
 /// Time for a member that is found late, because another node was silent until the deadline.
 const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
@@ -23,7 +20,7 @@ const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Survey {
     /// Sorted by id.
     pub(crate) nodes: Vec<SurveyedNode>,
-    /// Endpoints that do not answer, or know no cluster, and are no members.
+    /// A note for each given endpoint that is not a member, and that is silent or knows no cluster.
     pub(crate) stray_endpoints: Vec<String>,
 }
 
@@ -34,66 +31,78 @@ pub(crate) struct SurveyedNode {
     pub(crate) status: Result<Status, RequestError>,
 }
 
-impl Survey {
-    pub(crate) async fn take(options: &GlobalArgs, deadline: Instant) -> Result<Self> {
-        let answers = discover_all(options, deadline).await?.answers;
-        let topologies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let mut found: Vec<Member> = topologies.flat_map(|it| it.members.clone()).collect();
+impl Cluster {
+    /// Asks the members that the endpoints know, then the members that those know, and so on.
+    pub(crate) async fn survey(&self, deadline: Instant) -> Result<Survey> {
+        let answers = self.discover_all(deadline).await?.answers;
+        let topologies = answers.iter().filter_map(|answer| answer.result.as_ref().ok());
+        let mut unasked: Vec<Member> =
+            topologies.flat_map(|topology| topology.members.clone()).collect();
         let mut nodes: Vec<SurveyedNode> = Vec::new();
-        while !found.is_empty() {
-            found.sort_by(|one, other| one.admin.cmp(&other.admin));
-            found.dedup_by(|one, other| one.admin == other.admin);
+        while !unasked.is_empty() {
+            unasked.sort_by(|one, other| one.admin.cmp(&other.admin));
+            unasked.dedup_by(|one, other| one.admin == other.admin);
             let deadline = deadline.max(Instant::now() + STATUS_TIME_MIN);
-            let asked = found.into_iter().map(async |member| {
-                let status = AdminClient::new(&member.admin, deadline).status().await;
+            let requests = unasked.into_iter().map(async |member| {
+                let status = self.node(&member.admin, deadline).status().await;
                 SurveyedNode { member, status }
             });
-            nodes.extend(join_all(asked).await);
-            found = statuses(&nodes).flat_map(members).collect();
-            found.retain(|member| nodes.iter().all(|node| node.member.admin != member.admin));
+            nodes.extend(join_all(requests).await);
+            unasked = statuses(&nodes).flat_map(members_in).collect();
+            unasked.retain(|member| nodes.iter().all(|node| node.member.admin != member.admin));
         }
-        let mut survey = Self::new(nodes);
-        for (endpoint, answer) in answers {
-            let why = match answer {
-                _ if survey.nodes.iter().any(|node| node.member.client == endpoint) => continue,
-                Ok(topology) if topology.members.is_empty() => "knows no cluster yet".to_owned(),
-                Ok(_) => continue,
-                Err(error) => format!("does not answer: {error}"),
-            };
-            survey.stray_endpoints.push(format!("the endpoint {endpoint} {why}"));
-        }
+        let mut survey = Survey::new(nodes);
+        survey.stray_endpoints =
+            answers.iter().filter_map(|answer| survey.stray_note(answer)).collect();
         Ok(survey)
     }
+}
 
-    /// Keeps the members in the newest list of each cluster, and other nodes that answer.
+impl Survey {
+    /// Keeps the current members, and those other nodes that answer.
     pub(crate) fn new(nodes: Vec<SurveyedNode>) -> Self {
-        let mut newest: Vec<&Status> =
-            statuses(&nodes).filter(|it| !it.members.is_empty()).collect();
-        newest.sort_by_key(|it| (it.committed_index, it.leader == Some(it.node_id)));
-        let newest: BTreeMap<_, _> = newest.into_iter().map(|it| (&it.cluster_id, it)).collect();
-        let listed: Vec<Member> = newest.into_values().flat_map(members).collect();
-        let (mut kept, mut others) = (Vec::new(), Vec::new());
-        for SurveyedNode { member, status } in nodes {
-            let at_address = listed.iter().filter(|it| it.admin == member.admin);
-            let is_itself =
-                |it: &&Member| status.as_ref().is_ok_and(|own| own.node_id == it.node.0);
-            match at_address.max_by_key(is_itself) {
-                Some(member) => kept.push(SurveyedNode { member: member.clone(), status }),
-                None if listed.is_empty() => kept.push(SurveyedNode { member, status }),
-                None => others.push(SurveyedNode { member, status }),
+        let current = current_members(&nodes);
+        let mut kept = Vec::new();
+        let mut unlisted = Vec::new();
+        for mut node in nodes {
+            // The nodes of a seat share an address, so the one that has answered is preferred.
+            let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
+            let at_address = current.iter().filter(|member| member.admin == node.member.admin);
+            match at_address.max_by_key(|member| Some(member.node.0) == answering_id) {
+                Some(member) => {
+                    node.member = member.clone();
+                    kept.push(node);
+                }
+                None if current.is_empty() => kept.push(node),
+                None => unlisted.push(node),
             }
         }
-        // A node may also answer at an old address.
+        // A member may also answer at an old address.
         let is_kept = |status: &Status| {
-            statuses(&kept)
-                .any(|it| (&it.cluster_id, it.node_id) == (&status.cluster_id, status.node_id))
+            statuses(&kept).any(|other| {
+                other.cluster_id == status.cluster_id && other.node_id == status.node_id
+            })
         };
-        others.retain(|node| node.status.as_ref().is_ok_and(|status| !is_kept(status)));
-        kept.extend(others);
+        unlisted.retain(|node| node.status.as_ref().is_ok_and(|status| !is_kept(status)));
+        kept.extend(unlisted);
         kept.sort_by_key(|node| node.member.node);
         Self { nodes: kept, stray_endpoints: Vec::new() }
     }
 
+    fn stray_note(&self, EndpointAnswer { endpoint, result }: &EndpointAnswer) -> Option<String> {
+        if self.nodes.iter().any(|node| node.member.client == *endpoint) {
+            return None;
+        }
+        match result {
+            Ok(topology) if topology.members.is_empty() => {
+                Some(format!("the endpoint {endpoint} knows no cluster yet"))
+            }
+            Ok(_) => None,
+            Err(error) => Some(format!("the endpoint {endpoint} does not answer: {error}")),
+        }
+    }
+
+    /// Returns the status of each node that has answered.
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &Status> {
         statuses(&self.nodes)
     }
@@ -104,7 +113,7 @@ impl Survey {
         Some(format!("these nodes belong to different clusters: {groups}"))
     }
 
-    /// Lists the nodes by the value of a hexadecimal field, if they have different values.
+    /// Lists the nodes by the value of a hexadecimal field. Returns `None` if they all agree.
     pub(crate) fn groups(&self, field: fn(&Status) -> Option<&str>) -> Option<String> {
         let mut groups = BTreeMap::<&str, Vec<String>>::new();
         for SurveyedNode { member, status } in &self.nodes {
@@ -115,17 +124,33 @@ impl Survey {
                 groups.entry(value).or_default().push(node);
             }
         }
-        let line =
-            |(value, nodes): (&&str, &Vec<String>)| format!("{value:.8} on {}", nodes.join(", "));
-        (groups.len() > 1).then(|| groups.iter().map(line).collect::<Vec<_>>().join("; "))
+        if groups.len() <= 1 {
+            return None;
+        }
+        let lines =
+            groups.iter().map(|(value, nodes)| format!("{value:.8} on {}", nodes.join(", ")));
+        Some(lines.collect::<Vec<_>>().join("; "))
     }
+}
+
+/// Returns the members in the newest list of each cluster: that of the node with the most committed entries, and
+/// among those, of the leader.
+fn current_members(nodes: &[SurveyedNode]) -> Vec<Member> {
+    let mut lists: Vec<&Status> =
+        statuses(nodes).filter(|status| !status.members.is_empty()).collect();
+    lists.sort_by_key(|status| (status.committed_index, status.leader == Some(status.node_id)));
+    let mut newest = BTreeMap::new();
+    for status in lists {
+        newest.insert(&status.cluster_id, status);
+    }
+    newest.into_values().flat_map(members_in).collect()
 }
 
 fn statuses(nodes: &[SurveyedNode]) -> impl Iterator<Item = &Status> {
     nodes.iter().filter_map(|node| node.status.as_ref().ok())
 }
 
-pub(super) fn members(status: &Status) -> impl Iterator<Item = Member> {
+pub(crate) fn members_in(status: &Status) -> impl Iterator<Item = Member> {
     status.members.iter().map(|member| Member {
         node: NodeId(member.id),
         client: member.client.clone(),

@@ -2,10 +2,10 @@
 //!
 //! TLS and CURVE run inside the tunnel, so this process and the member check each other as usual.
 
-use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,115 +13,66 @@ use http_body_util::Empty;
 use hyper::header::{CONNECTION, HOST, UPGRADE};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_client::{NodeConnection, Topology, Transport, TransportError};
+use quorate_client::{NodeConnection, Transport, TransportError};
 use quorate_http::outbound::{self, AnyError};
 use quorate_http::server::{ByteStream, TUNNEL_PROTOCOL};
-use quorate_protocol::NodeId;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::admin_api::AdminClient;
-use super::http::{RequestError, connect_directly, exchange_error, refusal};
-use super::{identity, survey};
-use crate::error::{CliError, Result, Slug, is_too_old};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
+use crate::compat::is_too_old;
+use crate::http::{Connector, RequestError};
 
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 const OPEN_TIME_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_TIME_MAX: Duration = Duration::from_secs(5);
-const HTTP_HINT: &str = "without --via, or over the HTTP API, this identity can use the module";
 
-/// A process runs one command, and so has one such address at most.
-static ADDRESS: OnceLock<String> = OnceLock::new();
-
-pub(super) fn load(options: &GlobalArgs) -> Result<()> {
-    if options.service.is_some() {
-        return refuse_for_services(options);
-    }
-    if let Some(address) = &options.via {
-        let _ = ADDRESS.set(address.to_string());
-    }
-    Ok(())
+/// The port of a member to which a tunnel leads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Port {
+    Admin,
+    Client,
 }
 
-/// Refuses `--via`, whose single cluster would answer in the place of all others.
-pub(super) fn refuse_for_services(options: &GlobalArgs) -> Result<()> {
-    if options.via.is_none() {
-        return Ok(());
-    }
-    Err(CliError::input("--via leads to one cluster, and cannot be used with a file of services")
-        .hint("leave out --via, or --service and QUORATE_SERVICE"))
+/// The answer of a node to the request for a tunnel.
+enum Answer {
+    Opened(Box<dyn ByteStream>),
+    Refused(RequestError),
 }
 
-/// Returns the admin address through which this process reaches the cluster.
-pub(crate) fn address() -> Option<&'static str> {
-    ADDRESS.get().map(String::as_str)
-}
-
-/// Asks the node at `via` for the members and the leader.
-pub(super) async fn topology(via: &str, deadline: Instant) -> Result<Topology> {
-    if !identity::may_be_operator() {
-        return Err(not_allowed("--via needs the identity of an operator"));
-    }
-    ask(via, deadline).await.map_err(|error| match error {
-        RequestError::Refused(_, error) => error.into(),
-        error => CliError::new(Exit::UNREACHABLE, Slug::Unreachable, format!("{via}: {error}"))
-            .hint("--via must lead to the admin port of a running node, by default 7402"),
-    })
-}
-
-/// Returns the members and the leader from the status of a node. Every operator may read that.
-pub(super) async fn ask(admin: &str, deadline: Instant) -> Result<Topology, RequestError> {
-    let status = AdminClient::new(admin, deadline).status().await?;
-    let members = survey::members(&status).collect();
-    Ok(Topology { leader: status.leader.map(NodeId), members })
-}
-
-/// Fails if the node would refuse a tunnel to a client port. A client would try again until its time is over.
-pub(crate) fn check_client_port() -> Result<()> {
-    if address().is_none() || identity::may_be_administrator() {
-        return Ok(());
-    }
-    Err(not_allowed("with --via, only an operator who may change the cluster can use the module"))
-}
-
-fn not_allowed(text: &str) -> CliError {
-    CliError::new(Exit::REFUSED, Slug::NotAllowed, text).hint(HTTP_HINT)
-}
-
-/// Opens a tunnel to an address of a member. `GET` is for an admin address, and `POST` for a client endpoint.
-pub(super) async fn open(
+/// Asks the node at `via` for a tunnel to `target`, which is an address of a member.
+pub(crate) async fn open(
+    connector: &Connector,
     via: &str,
-    method: Method,
+    port: Port,
     target: &str,
 ) -> Result<Box<dyn ByteStream>, RequestError> {
-    let not_sent = |why: &dyn std::fmt::Display| RequestError::NotSent(format!("via {via}: {why}"));
-    let stream = connect_directly(via).await.map_err(|why| not_sent(&why))?;
-    let error = match upgrade(stream, via, method, target).await {
-        Ok(Ok(tunnel)) => return Ok(tunnel),
-        Ok(Err(refused)) => refused,
-        Err(error) => exchange_error(error),
+    let not_sent = |why: &dyn fmt::Display| RequestError::NotSent(format!("via {via}: {why}"));
+    let stream = connector.connect_directly(via).await.map_err(|why| not_sent(&why))?;
+    let error = match request_tunnel(stream, via, port, target).await {
+        Ok(Answer::Opened(tunnel)) => return Ok(tunnel),
+        Ok(Answer::Refused(error)) => error,
+        Err(error) => connector.classify(&error),
     };
-    Err(match error {
-        RequestError::Refused(status, body)
-            if status == StatusCode::FORBIDDEN || is_too_old(&body) =>
-        {
-            RequestError::Refused(status, body)
-        }
-        // The member got nothing, so each failure counts as not sent.
-        error => not_sent(&error),
-    })
+    let is_final = match &error {
+        RequestError::Refused(status, body) => *status == StatusCode::FORBIDDEN || is_too_old(body),
+        _ => false,
+    };
+    // The member got nothing, so every other failure counts as not sent.
+    Err(if is_final { error } else { not_sent(&error) })
 }
 
-/// Sends the request for a tunnel. The inner error is a refusal of the node.
-async fn upgrade(
+async fn request_tunnel(
     stream: Box<dyn ByteStream>,
     via: &str,
-    method: Method,
+    port: Port,
     target: &str,
-) -> Result<Result<Box<dyn ByteStream>, RequestError>, AnyError> {
+) -> Result<Answer, AnyError> {
+    // A client endpoint accepts commands, so its tunnel needs the right to `POST`.
+    let method = match port {
+        Port::Admin => Method::GET,
+        Port::Client => Method::POST,
+    };
     let request = Request::builder()
         .method(method)
         .uri(format!("/v1/tunnel?to={}", target.replace('%', "%25")))
@@ -135,47 +86,53 @@ async fn upgrade(
         let response = sender.send_request(request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let response = outbound::receive(response, REFUSAL_BYTES_MAX).await?;
-            return Ok(Err(refusal(response.status(), response.body())));
+            let refusal = RequestError::from_response(response.status(), response.body());
+            return Ok(Answer::Refused(refusal));
         }
         let tunnel = TokioIo::new(hyper::upgrade::on(response).await?);
-        Ok::<_, AnyError>(Ok(Box::new(tunnel) as Box<dyn ByteStream>))
+        Ok::<_, AnyError>(Answer::Opened(Box::new(tunnel)))
     };
-    let (answer, ended) = tokio::join!(exchange, connection.with_upgrades());
-    // If both fail, the connection knows the cause.
-    answer.map_err(|error| ended.err().map_or(error, AnyError::from))
+    match tokio::join!(exchange, connection.with_upgrades()) {
+        // If both fail, the connection knows the cause.
+        (Err(_), Err(cause)) => Err(cause.into()),
+        (answer, _) => answer,
+    }
 }
 
-/// Runs the connections of another transport through tunnels.
-pub(super) struct ViaTransport {
-    pub(super) via: &'static str,
-    pub(super) inner: Arc<dyn Transport>,
-}
+/// Connects to client endpoints through tunnels.
+pub(crate) struct TunnelTransport(pub(crate) Connector);
 
-impl Transport for ViaTransport {
+impl Transport for TunnelTransport {
     fn connect(
         &self,
         endpoint: String,
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        let (via, inner) = (self.via, Arc::clone(&self.inner));
+        let connector = self.0.clone();
         Box::pin(async move {
-            // The compiler cannot prove that the future of a tunnel is `Send`, so it stays on one thread.
-            let (runtime, target) = (tokio::runtime::Handle::current(), endpoint.clone());
-            let opened = tokio::task::spawn_blocking(move || {
-                runtime.block_on(async { timeout(OPEN_TIME_MAX, local_port(via, &target)).await? })
-            });
-            let local = match opened.await.unwrap_or_else(|error| Err(error.into())) {
+            let transport = connector.direct_transport();
+            let local = match local_port(connector, endpoint.clone()).await {
                 Ok(local) => local,
                 Err(error) => return Err(TransportError { endpoint, source: Arc::new(error) }),
             };
-            let connected = inner.connect(format!("tcp://{local}")).await;
+            let connected = transport.connect(format!("tcp://{local}")).await;
             connected.map_err(|error| TransportError { endpoint, ..error })
         })
     }
 }
 
-/// A transport takes only an address. So this opens a tunnel, and gives it a local port for one connection.
-async fn local_port(via: &str, endpoint: &str) -> io::Result<SocketAddr> {
-    let tunnel = open(via, Method::POST, endpoint).await;
+/// Opens a tunnel to `endpoint`, and gives it a local port for one connection. A transport takes only an address.
+async fn local_port(connector: Connector, endpoint: String) -> io::Result<SocketAddr> {
+    let runtime = tokio::runtime::Handle::current();
+    // The compiler cannot prove that the future of a tunnel is `Send`, so it stays on one thread.
+    let opening = tokio::task::spawn_blocking(move || {
+        runtime.block_on(async { timeout(OPEN_TIME_MAX, listen(&connector, &endpoint)).await? })
+    });
+    opening.await?
+}
+
+async fn listen(connector: &Connector, endpoint: &str) -> io::Result<SocketAddr> {
+    let via = connector.via.as_deref().expect("only a cluster with a tunnel uses this transport");
+    let tunnel = open(connector, via, Port::Client, endpoint).await;
     let tunnel = tunnel.map_err(|error| io::Error::other(error.to_string()))?;
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
     let address = listener.local_addr()?;

@@ -1,4 +1,4 @@
-//! Makes docs/reference/commands.md from the help of the commands, and checks that the page is up to date.
+//! Generates docs/reference/commands.md from the help of the commands, and checks that the page is up to date.
 
 use std::path::Path;
 use std::{env, fs};
@@ -22,7 +22,8 @@ fn page() -> String {
         page += &format!("| [`{name}`](#quorate-{name}) | {} |\n", purpose(command));
     }
     page += "\n## Global options and exit codes\n\nThese options may stand before or after the command.\n";
-    page += &help(cli.clone().mut_subcommands(|it| it.hide(true)), "{all-args}{after-help}");
+    let without_commands = cli.clone().mut_subcommands(|command| command.hide(true));
+    page += &help(without_commands, "{all-args}{after-help}");
     page + &visible(&cli).map(|command| section(command, "##")).collect::<String>()
 }
 
@@ -34,8 +35,10 @@ fn section(command: &Command, heading: &str) -> String {
         return text + &visible(command).map(|below| section(below, "###")).collect::<String>();
     }
     let is_common = |argument: &Arg| argument.is_global_set() || argument.get_id() == "help";
-    let own = command.clone().mut_args(|it| if is_common(&it) { it.hide(true) } else { it });
-    text + &help(own, "{usage}\n{positionals}\n{options}{after-help}")
+    let hide_if_common =
+        |argument: Arg| if is_common(&argument) { argument.hide(true) } else { argument };
+    let with_own_arguments = command.clone().mut_args(hide_if_common);
+    text + &help(with_own_arguments, "{usage}\n{positionals}\n{options}{after-help}")
 }
 
 /// Renders parts of the help as a code block.

@@ -1,4 +1,8 @@
 //! `quorate backup` and its subcommands.
+//!
+//! `run` copies a cluster to an *archive*, which is a directory or a bucket. All other commands read that archive, and
+//! most of them replay its log on this machine. The logic is in the crate `quorate_backup`, whose first page explains
+//! the words timeline, span and loss.
 
 mod accept;
 mod compare;
@@ -6,21 +10,19 @@ mod extract;
 mod history;
 mod list;
 pub(crate) mod location;
-#[path = "../../operator/src/backup/nodes.rs"]
-pub(crate) mod nodes;
+mod metrics;
+mod moment;
 mod replay;
-mod report;
 mod restore;
 mod run;
+mod search;
 mod verify;
 
 use clap::Subcommand;
-use quorate_backup::Error;
 
 use self::replay::on_module_thread;
-use crate::client::{block_on, online};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::Result;
+use crate::online::{block_on, online};
 use crate::options::GlobalArgs;
 use crate::terminal::output::log_to_stderr_with;
 
@@ -56,7 +58,7 @@ pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
     match command {
         BackupCommand::Run(args) => {
             log_to_stderr_with(options, "quorate_backup=info");
-            block_on(run::run(args, options), options)
+            block_on(run::run(args, options))
         }
         BackupCommand::List(args) => online(list::run(args, options), options),
         BackupCommand::Extract(args) => on_module_thread(|| extract::run(args, options), options),
@@ -65,29 +67,5 @@ pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
         BackupCommand::Verify(args) => on_module_thread(|| verify::run(args, options), options),
         BackupCommand::History(args) => on_module_thread(|| history::run(args, options), options),
         BackupCommand::Compare(args) => on_module_thread(|| compare::run(args, options), options),
-    }
-}
-
-impl From<Error> for CliError {
-    fn from(error: Error) -> Self {
-        let refused = |slug| Self::new(Exit::REFUSED, slug, error.to_string());
-        match error {
-            Error::Store { .. } => refused(Slug::ArchiveUnreachable),
-            Error::Damaged { .. } => refused(Slug::ArchiveDamaged)
-                .hint("`quorate explain archive-damaged` says what can be saved"),
-            Error::Incomplete(_) => refused(Slug::ArchiveIncomplete),
-            Error::Lost(_) => refused(Slug::ArchiveIncomplete).hint(
-                "`quorate backup list` shows all gaps; after `quorate backup accept`, only new ones fail",
-            ),
-            Error::Locked(text) => Self::input(text)
-                .hint("name the private key with --key; `quorate backup verify --no-replay` needs none"),
-            Error::Ambiguous(text) => Self::input(text)
-                .hint("choose one with --cluster; `quorate backup list` shows their times"),
-            Error::Cluster(_) => refused(Slug::Unreachable).with_exit(Exit::UNREACHABLE),
-            Error::NotActivated(_) => {
-                refused(Slug::ModuleRejected).with_exit(Exit::MODULE_REJECTED)
-            }
-            Error::Fault(_) => refused(Slug::HostError),
-        }
     }
 }

@@ -1,27 +1,20 @@
-//! `quorate call`: sends a command to the module.
+//! `quorate call`: sends a command to the module, or with `--lines` all commands of a file.
 
-#[path = "../../operator/src/import/file.rs"]
-mod file;
-#[path = "../../operator/src/import/journal.rs"]
-mod journal;
-#[path = "../../operator/src/import.rs"]
-pub(crate) mod lines;
-#[path = "../../operator/src/import/mistakes.rs"]
-mod mistakes;
-
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_operator::import::{CommandFile, ImportOptions, Imported, import};
+use quorate_operator::{CallKind, Partitions};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use self::lines::{ImportOutput, Lines};
-use crate::client::call::{CallArgs, list_names, route, send};
+use crate::call_args::{CallArgs, WrittenCall};
 use crate::error::Result;
 use crate::options::GlobalArgs;
-use crate::payload::by_name::CallKind;
+use crate::payload::by_name;
 use crate::terminal::output::print_result;
+use crate::terminal::progress::ProgressBar;
 
 pub(crate) const HELP: &str = "\
 With --lines, the commands are applied in order, up to the first refusal, and --timeout is for each.
@@ -67,31 +60,56 @@ struct CommandOutput<'a> {
 }
 
 pub(crate) async fn run(args: &CommandArgs, options: &GlobalArgs) -> Result {
-    if let Some(path) = &args.lines {
-        let lines = Lines::read(path, args.allow_1970)?;
-        let output = Box::pin(lines.import(args.from_line, None, options)).await?;
-        let text =
-            |&ImportOutput { applied, skipped }: &ImportOutput| match (skipped, args.from_line) {
-                (0, _) => format!("applied {applied} commands"),
-                (_, Some(_)) => format!("applied {applied} commands, and skipped {skipped}"),
-                (_, None) => {
-                    format!("applied {applied} commands, and skipped {skipped} of an earlier run")
-                }
-            };
-        return print_result(&output, text, options);
+    let partitions = options.partitions()?;
+    match &args.lines {
+        Some(path) => import_lines(path, args, &partitions, options).await,
+        None => send_command(&args.call, &partitions, options).await,
     }
-    let args = &args.call;
+}
+
+/// Without a payload, lists the commands of the module instead.
+async fn send_command(args: &CallArgs, partitions: &Partitions, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     if args.payload.is_empty() {
-        return list_names(CallKind::Command, options, deadline).await;
+        let schema = partitions.schema(deadline).await?;
+        return by_name::list(&schema, CallKind::Command, options);
     }
-    let (cluster, payload) = route(&args.payload, CallKind::Command, options, deadline).await?;
-    let (index, response) = send(args, payload, CallKind::Command, &cluster, deadline).await?;
+    let mut command = WrittenCall::read(&args.payload)?;
+    let cluster = command.route(CallKind::Command, partitions, deadline).await?;
+    let reply = command.send(CallKind::Command, args.session.as_deref(), cluster, deadline).await?;
     let output = CommandOutput {
         outcome: "applied",
-        commit_index: index.to_string(),
-        response: response.json(),
-        response_hex: response.hex(),
+        commit_index: reply.index.to_string(),
+        response: reply.payload.json(),
+        response_hex: reply.payload.hex(),
     };
-    print_result(&output, |_| response.text(), options)
+    print_result(&output, |_| reply.payload.text(), options)
+}
+
+async fn import_lines(
+    path: &Path,
+    args: &CommandArgs,
+    partitions: &Partitions,
+    options: &GlobalArgs,
+) -> Result {
+    let file = CommandFile::open(path)?;
+    let import_options = ImportOptions {
+        from_line: args.from_line,
+        allows_1970: args.allow_1970,
+        journal_directory: None,
+    };
+    let progress = ProgressBar::new(options);
+    let imported = Box::pin(import(&file, &import_options, partitions, &progress)).await?;
+    print_result(&imported, |imported| import_summary(imported, args.from_line), options)
+}
+
+fn import_summary(imported: &Imported, from_line: Option<usize>) -> String {
+    let Imported { applied, skipped } = imported;
+    if *skipped == 0 {
+        format!("applied {applied} commands")
+    } else if from_line.is_some() {
+        format!("applied {applied} commands, and skipped {skipped}")
+    } else {
+        format!("applied {applied} commands, and skipped {skipped} of an earlier run")
+    }
 }

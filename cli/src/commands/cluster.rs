@@ -2,11 +2,11 @@
 
 mod drain;
 mod form;
-pub(crate) mod hash;
+mod hash;
 mod lead;
 mod remove;
 mod seat;
-pub(crate) mod status;
+mod status;
 mod token;
 
 use clap::Subcommand;
@@ -17,9 +17,8 @@ use self::lead::LeadArgs;
 use self::remove::RemoveArgs;
 use self::seat::SeatCommand;
 use self::token::TokenArgs;
-use crate::client::identity::check_operator;
-use crate::client::online;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -52,19 +51,13 @@ pub(crate) enum ClusterCommand {
 
 pub(crate) fn run(command: &ClusterCommand, options: &GlobalArgs) -> Result {
     match command {
-        ClusterCommand::Status => online(as_operator(status::run(options)), options),
+        ClusterCommand::Status => online(status::run(options), options),
         ClusterCommand::Form(args) => online(form::run(args, options), options),
         ClusterCommand::Seat(command) => online(seat::run(command, options), options),
         ClusterCommand::Token(args) => online(token::run(args, options), options),
         ClusterCommand::Remove(args) => online(remove::run(args, options), options),
         ClusterCommand::Lead(args) => online(lead::run(args, options), options),
         ClusterCommand::Drain(args) => online(drain::run(args, options), options),
-        ClusterCommand::Hash => online(as_operator(hash::run(options)), options),
+        ClusterCommand::Hash => online(hash::run(options), options),
     }
-}
-
-/// Checks the identity first, for a command that would report a refusal as a problem of each node.
-async fn as_operator(command: impl Future<Output = Result>) -> Result {
-    check_operator()?;
-    command.await
 }

@@ -5,9 +5,8 @@ use std::io::{self, Read as _, Write as _};
 
 use clap::Args;
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
-use crate::typescript::quickjs_version;
+use crate::error::{CliError, Exit, Result};
+use crate::library::quickjs_version;
 
 #[derive(Debug, Args)]
 pub(crate) struct CompileArgs {

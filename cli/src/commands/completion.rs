@@ -10,14 +10,13 @@ use clap::{Args, CommandFactory as _};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
 use clap_complete::{CompleteEnv, Shell};
+use quorate_operator::CallKind;
 use tokio::time::Instant;
 
-use crate::client::block_on;
-use crate::client::topology::discover_members;
 use crate::command_line::{Cli, Command};
-use crate::error::Result;
-use crate::exit_code::Exit;
-use crate::payload::by_name::{CallKind, active_schema, next_words};
+use crate::error::{Exit, Result};
+use crate::online::block_on;
+use crate::payload::by_name::next_words;
 use crate::terminal::output::print;
 
 pub(crate) const HELP: &str = "\
@@ -29,7 +28,7 @@ Examples:
 
 const PROGRAM: &str = "quorate";
 /// Replaces the script of clap_complete for zsh. That one adds a space after `key=`, and does nothing at
-/// its first use if zsh has loaded it from a folder.
+/// its first use if zsh has loaded it from a directory.
 const ZSH_SCRIPT: &str = include_str!("completion.zsh");
 /// Environment variable that the script sets to the name of the shell.
 const VARIABLE: &str = "QUORATE_COMPLETE";
@@ -101,18 +100,14 @@ fn ask_cluster(
         Command::Query(args) => (CallKind::Query, &args.call.payload),
         _ => return None,
     };
-    // All partitions have the same module.
-    let options = options.clusters().ok()?.into_iter().next()?;
-    let schema = async {
-        let deadline = Instant::now() + ANSWER_TIME_MAX;
-        active_schema(&discover_members(&options, deadline).await?, deadline).await
-    };
-    let schema = block_on(schema, &options).ok()?;
-    let words = next_words(&schema, kind, &payload.arguments, current).into_iter();
-    let candidate = |(word, help): (String, Option<&str>)| {
-        CompletionCandidate::new(word).help(help.map(|help| help.to_owned().into()))
-    };
-    Some(words.map(candidate).collect())
+    let partitions = options.partitions().ok()?;
+    let schema = block_on(partitions.schema(Instant::now() + ANSWER_TIME_MAX)).ok()?;
+    let mut candidates = Vec::new();
+    for next in next_words(&schema, kind, &payload.arguments, current) {
+        let help = next.description.map(|description| description.to_owned().into());
+        candidates.push(CompletionCandidate::new(next.word).help(help));
+    }
+    Some(candidates)
 }
 
 /// Undoes the work of bash, which splits words before and after `=` and `:`.
@@ -122,9 +117,9 @@ fn join_split_words(line: impl Iterator<Item = String>) -> Vec<String> {
     for part in line {
         let is_separator = !part.is_empty() && part.chars().all(|char| matches!(char, '=' | ':'));
         let continues = is_separator || (follows_separator && !part.is_empty());
-        match words.last_mut().filter(|_| continues) {
-            Some(word) => word.push_str(&part),
-            None => words.push(part),
+        match words.last_mut() {
+            Some(word) if continues => word.push_str(&part),
+            _ => words.push(part),
         }
         follows_separator = is_separator;
     }

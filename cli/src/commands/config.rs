@@ -7,8 +7,7 @@ use quorate_node::config::{Config, DEFAULT_TOML, Loaded, Setting};
 use quorate_node::{StartError, check_config, impossible_origins};
 use serde::Serialize;
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::local_node::config::{ConfigSourceArgs, parse_log_filter, read_config};
 use crate::local_node::errors::start_error;
 use crate::local_node::runtime::driver;
@@ -66,11 +65,13 @@ pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result {
     Ok(Exit::OK)
 }
 
-/// Finds the mistakes that a start would find, and origins that can never match. Warnings go to standard error, or into the JSON.
+/// Finds the mistakes that a start would find, and allowed origins that no browser can send. Warnings go to standard
+/// error, or into the JSON.
 fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
     parse_log_filter(&config.log.filter)?;
-    if let origins @ [_, ..] = &impossible_origins(config)[..] {
-        return Err(CliError::input(origins.join("; ")));
+    let origin_problems = impossible_origins(config);
+    if !origin_problems.is_empty() {
+        return Err(CliError::input(origin_problems.join("; ")));
     }
     let warnings = check_config(config, &driver()?);
     let warnings = warnings.map_err(|error| match error {

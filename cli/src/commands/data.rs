@@ -7,9 +7,8 @@ mod source;
 
 use clap::Subcommand;
 
-use crate::client::online;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -37,7 +36,8 @@ fn parse_collection(name: &str) -> Result<String, String> {
     quorate_admin_api::data::collection_prefix(name).map(|_| name.to_owned())
 }
 
-/// A script must not take the empty output for a misspelled collection as its data.
+/// Returns the error for a collection without keys. With empty output instead, a script would not notice a misspelled
+/// name.
 fn no_collection(name: &str, index: u64) -> CliError {
     let text = format!("there is no collection {name} with keys, as of entry {index}");
     CliError::new(Exit::REFUSED, Slug::NoKey, text)

@@ -6,12 +6,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use comfy_table::{Table, presets};
+use quorate_operator::Cluster;
 use serde::Serialize;
-use tokio::time::Instant;
 
-use crate::client::topology::discover;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -72,12 +70,13 @@ struct DoctorReport {
 }
 
 pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let mut checks = checks::run_local(&args.data_dir);
-    if let Err(problem) = crate::client::identity::check_operator() {
-        checks.push(Check::warn("identity", problem.message, "quorate explain not-allowed"));
+    if let Err(error) = cluster.check_operator() {
+        checks.push(Check::warn("identity", error.message(), "quorate explain not-allowed"));
     }
-    if options.endpoints_given || options.via.is_some() {
-        checks.push(check_cluster(options).await);
+    if options.names_a_cluster() {
+        checks.push(check_cluster(&cluster).await);
     }
     let report = DoctorReport { checks };
     print_result(&report, DoctorReport::text, options)?;
@@ -90,13 +89,13 @@ pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result {
     Err(CliError::new(Exit::REFUSED, Slug::DoctorFailed, text).hint("follow the hints above"))
 }
 
-async fn check_cluster(options: &GlobalArgs) -> Check {
+async fn check_cluster(cluster: &Cluster) -> Check {
     let name = "cluster";
-    match discover(options, Instant::now() + options.timeout).await {
-        Ok(topology) => match topology.topology.leader {
+    match cluster.discover(cluster.deadline()).await {
+        Ok(discovery) => match discovery.topology.leader {
             Some(leader) => Check::ok(name, format!("node {leader} leads")),
             None => {
-                let found = format!("no node leads\n{}", topology.results.join("\n"));
+                let found = format!("no node leads\n{}", discovery.answer_lines().join("\n"));
                 Check::fail(name, found, "quorate explain no-leader")
             }
         },

@@ -1,10 +1,10 @@
 //! `quorate explain`: prints the page of docs/errors about an error.
 
 use clap::Args;
+use quorate_operator::{page_of, page_of_rule};
 
 use crate::compat;
-use crate::error::{CliError, Result, Slug, page_of, page_of_rule};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::terminal::output::print;
 
 pub(crate) const HELP: &str = "\

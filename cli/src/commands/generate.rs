@@ -1,18 +1,17 @@
 //! `quorate generate`: writes a typed client in another language.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_schema::{Language, Precision, Schema};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::client::partitions::service_schema;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::read_module;
 use crate::module_file::schema::read_schema;
 use crate::options::GlobalArgs;
+use crate::terminal::input::read_text;
 use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -48,11 +47,26 @@ pub(crate) struct GenerateArgs {
 }
 
 impl GenerateArgs {
+    /// Returns the file to write or to check. `None` stands for standard output.
+    fn out_file(&self) -> Option<&Path> {
+        let out = self.out.as_deref()?;
+        let is_stdout = out.as_os_str() == "-" && !self.check;
+        if is_stdout { None } else { Some(out) }
+    }
+
+    /// Returns the precision of the client that the file of `--out` already has.
+    fn existing_precision(&self) -> Option<Precision> {
+        let out = self.out.as_deref()?;
+        if !out.is_file() {
+            return None;
+        }
+        Precision::of_client(&fs::read_to_string(out).ok()?)
+    }
+
     fn precision(&self) -> Precision {
-        // `quorate dev --watch` gives dates to a new file, so its author has never typed the flag.
-        let old = self.out.as_ref().filter(|out| out.is_file());
-        let old = old.and_then(|out| Precision::of_client(&fs::read_to_string(out).ok()?));
-        if self.dates || self.language == LanguageName::React || old == Some(Precision::Dates) {
+        // `quorate dev --watch` writes a new client with dates, so its author may never have typed `--dates`.
+        let has_dates = self.existing_precision() == Some(Precision::Dates);
+        if self.dates || self.language == LanguageName::React || has_dates {
             Precision::Dates
         } else if self.exact {
             Precision::Exact
@@ -92,7 +106,10 @@ struct GeneratedOutput<'a> {
 pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,
-        None => service_schema(options, Instant::now() + options.timeout).await?,
+        None => {
+            let partitions = options.partitions()?;
+            Box::pin(partitions.schema(Instant::now() + options.timeout)).await?
+        }
     };
     let precision = args.precision();
     let client = schema
@@ -101,7 +118,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     if precision == Precision::Loose && !args.check {
         warn_of_loose_types(&schema, args.language.into());
     }
-    let Some(out) = args.out.as_ref().filter(|out| args.check || out.as_os_str() != "-") else {
+    let Some(out) = args.out_file() else {
         print(&client)?;
         return Ok(Exit::OK);
     };
@@ -109,9 +126,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     if !args.check {
         fs::write(out, &client)
             .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
-    } else if crate::terminal::input::read_text(out, 4 * client.len() as u64).ok().as_ref()
-        != Some(&client)
-    {
+    } else if !is_up_to_date(out, &client) {
         let text = format!("{file} is not the client of {} {}", schema.name, schema.version);
         return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
             .hint("run the command again without --check"));
@@ -126,8 +141,15 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     print_result(&output, |output| output.text(args.language), options)
 }
 
+fn is_up_to_date(file: &Path, client: &str) -> bool {
+    // An editor may have saved the same text with more bytes, for example as UTF-16.
+    let bytes_max = 4 * client.len() as u64;
+    read_text(file, bytes_max).is_ok_and(|text| text == client)
+}
+
+/// Lists the fields whose types a client without `--exact` cannot express.
 fn warn_of_loose_types(schema: &Schema, language: Language) {
-    let places = schema.loose_places(language);
+    let loose_fields = schema.loose_places(language);
     let limits = match language {
         Language::TypeScript | Language::React => {
             "a call with an integer above 2^53 fails, and flattened fields are not checked; \
@@ -137,8 +159,8 @@ fn warn_of_loose_types(schema: &Schema, language: Language) {
             "tuples are lists, and flattened fields are not checked; --exact uses exact types"
         }
     };
-    if !places.is_empty() {
-        eprintln!("warning: {limits} for: {}", places.join(", "));
+    if !loose_fields.is_empty() {
+        eprintln!("warning: {limits} for: {}", loose_fields.join(", "));
     }
 }
 

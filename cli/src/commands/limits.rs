@@ -5,12 +5,10 @@ use humantime_serde::re::humantime;
 use quorate_admin_api::{LimitChanges, LimitInfoUnit, LimitsInfo};
 use quorate_core::limits::{LIMIT_SPECS, LimitUnit};
 use quorate_node::config::Size;
-use tokio::time::Instant;
+use quorate_operator::UnconfirmedPolicy;
 
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
-use crate::client::online;
-use crate::client::topology::discover;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -54,20 +52,20 @@ pub(crate) fn run(command: &LimitsCommand, options: &GlobalArgs) -> Result {
 }
 
 async fn show(options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let limits = topology.request(deadline, async |admin| admin.limits().await).await?;
+    let cluster = options.cluster()?;
+    let limits = cluster.ask_any(async |node| node.limits().await).await?;
     print_result(&limits, format_limits, options)
 }
 
 async fn set(args: &LimitsSetArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let set = args.changes.iter().map(|change| (change.name.to_owned(), change.value)).collect();
     let unconfirmed = UnconfirmedPolicy::Unknown(
         "check with `quorate limits show`; setting the limits again does no harm",
     );
     let changes = LimitChanges { set };
     let limits =
-        ask_leader(options, unconfirmed, async |admin| admin.set_limits(&changes).await).await?;
+        cluster.ask_leader(unconfirmed, async |node| node.set_limits(&changes).await).await?;
     print_result(&limits, format_limits, options)
 }
 

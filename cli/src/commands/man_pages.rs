@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap_mangen::Man;
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 
 #[derive(Debug, Args)]
 pub(crate) struct ManPagesArgs {

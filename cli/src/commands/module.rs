@@ -1,16 +1,18 @@
 //! `quorate module` and its subcommands.
 
+mod activation;
 mod build;
 mod check;
 mod deploy;
-pub(crate) mod dry_run;
+mod dry_run;
 mod inspect;
 mod interactive;
 mod list;
 mod logs;
-mod lookup;
 mod rollback;
 mod run;
+#[cfg(test)]
+mod sample;
 mod schema;
 pub(crate) mod show;
 mod test;
@@ -28,9 +30,9 @@ use self::schema::ModuleSchemaArgs;
 use self::show::ModuleShowArgs;
 use self::test::ModuleTestArgs;
 use self::update_sdk::UpdateSdkArgs;
-use crate::client::{online, online_with_partitions};
 use crate::error::Result;
 use crate::module_crate::CrateArgs;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -82,7 +84,7 @@ pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
         ModuleCommand::Run(args) => run::run(args, options),
         ModuleCommand::Test(args) => test::run(args),
         ModuleCommand::UpdateSdk(args) => update_sdk::run(args, options),
-        ModuleCommand::Deploy(args) => online_with_partitions(deploy::run(args, options), options),
+        ModuleCommand::Deploy(args) => online(deploy::run(args, options), options),
         ModuleCommand::List => online(list::run(options), options),
         ModuleCommand::Show(args) => online(show::run(args, options), options),
         ModuleCommand::Rollback(args) => online(rollback::run(args, options), options),

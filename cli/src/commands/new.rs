@@ -1,7 +1,7 @@
 //! `quorate new`: creates a project for a module, from a template.
 //!
 //! The project contains the sources of the SDK, in `sdk/`, and depends on them by a relative path.
-//! So a crate builds on every computer, also without `quorate`.
+//! So a crate builds on any machine, even without `quorate`.
 
 mod typescript;
 
@@ -13,8 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -68,6 +67,7 @@ pub(super) enum Language {
 /// Path of a file, with slashes, and its text.
 type File = (&'static str, &'static str);
 
+/// A template in Rust. `typescript.rs` has those in TypeScript.
 #[derive(Debug)]
 struct Template {
     /// Name of the template and of its module.
@@ -88,7 +88,8 @@ struct Template {
 include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
 pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
-    let crate_template = crate_template(args)?;
+    check_template_exists(args)?;
+    let crate_template = crate_template(args);
     let dir = &args.dir;
     let name = module_name(args, crate_template)?;
     fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
@@ -120,24 +121,40 @@ pub(super) fn library_files(language: Language) -> BTreeMap<&'static str, &'stat
 }
 
 fn all_templates() -> Vec<&'static str> {
-    let rust: Vec<_> = TEMPLATES.iter().map(|template| template.name).collect();
-    let others = typescript::templates().into_iter().filter(|name| !rust.contains(name));
-    rust.iter().copied().chain(others).collect()
+    let mut names: Vec<_> = TEMPLATES.iter().map(|template| template.name).collect();
+    for name in typescript::templates() {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
 }
 
-/// Checks that the language has the template. Returns `None` for TypeScript.
-fn crate_template(args: &NewArgs) -> Result<Option<&'static Template>> {
-    let name = args.template.as_str();
-    let (language, names): (_, BTreeSet<_>) = match args.language {
-        Language::Rust => ("Rust", TEMPLATES.iter().map(|template| template.name).collect()),
-        Language::Ts => ("TypeScript", typescript::templates()),
+/// Fails if the chosen template exists only in the other language.
+fn check_template_exists(args: &NewArgs) -> Result<()> {
+    let names: BTreeSet<&str> = match args.language {
+        Language::Rust => TEMPLATES.iter().map(|template| template.name).collect(),
+        Language::Ts => typescript::templates(),
     };
-    if !names.contains(name) {
-        let names = Vec::from_iter(names).join(", ");
-        return Err(CliError::input(format!("there is no template {name} in {language}"))
-            .hint(format!("choose another --language, or one of these templates: {names}")));
+    let name = args.template.as_str();
+    if names.contains(name) {
+        return Ok(());
     }
-    Ok(TEMPLATES.iter().find(|it| it.name == name && args.language == Language::Rust))
+    let language = match args.language {
+        Language::Rust => "Rust",
+        Language::Ts => "TypeScript",
+    };
+    let names = Vec::from_iter(names).join(", ");
+    Err(CliError::input(format!("there is no template {name} in {language}"))
+        .hint(format!("choose another --language, or one of these templates: {names}")))
+}
+
+/// Returns the chosen template in Rust, or `None` for TypeScript.
+fn crate_template(args: &NewArgs) -> Option<&'static Template> {
+    match args.language {
+        Language::Rust => TEMPLATES.iter().find(|template| template.name == args.template),
+        Language::Ts => None,
+    }
 }
 
 /// Returns the name of the project and its module: the option `--name`, or the directory's name.
@@ -161,6 +178,7 @@ fn directory_name(dir: &Path) -> Option<String> {
     Some(absolute.file_name()?.to_string_lossy().into_owned())
 }
 
+/// Fails with the reason. A crate has more rules than a project in TypeScript, which has no `crate_template`.
 fn check_name(name: &str, crate_template: Option<&Template>) -> Result<(), &'static str> {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     let is_dependency = |name: &str| {
@@ -190,12 +208,17 @@ fn check_name(name: &str, crate_template: Option<&Template>) -> Result<(), &'sta
 
 /// Returns the text of each file, by its path in the crate.
 fn crate_files(template: &Template, name: &str) -> BTreeMap<String, String> {
-    let filled = template.files.iter().chain([&("README.md", README)]);
-    let filled = filled.map(|(path, text)| ((*path).to_owned(), fill(text, template, name)));
-    let fixed = [(".gitignore", GITIGNORE), ("Cargo.lock", LOCK)];
-    let fixed = fixed.map(|(path, text)| (path.to_owned(), text.to_owned()));
-    let sdk = SDK.iter().map(|(path, text)| (format!("sdk/{path}"), (*text).to_owned()));
-    filled.chain(fixed).chain(sdk).collect()
+    let mut files = BTreeMap::new();
+    for (path, text) in template.files {
+        files.insert((*path).to_owned(), fill(text, template, name));
+    }
+    files.insert("README.md".to_owned(), fill(README, template, name));
+    files.insert(".gitignore".to_owned(), GITIGNORE.to_owned());
+    files.insert("Cargo.lock".to_owned(), LOCK.to_owned());
+    for (path, text) in SDK {
+        files.insert(format!("sdk/{path}"), (*text).to_owned());
+    }
+    files
 }
 
 /// Replaces the placeholders.
@@ -225,7 +248,8 @@ pub(super) fn file_error(action: &str, path: &Path, error: &std::io::Error) -> C
 }
 
 fn next_steps(args: &NewArgs, name: &str, has_page: bool) -> String {
-    let (dir, template) = (args.dir.display(), &args.template);
+    let dir = args.dir.display();
+    let template = &args.template;
     let test = match args.language {
         Language::Rust => "cargo test",
         Language::Ts => "npm install\n  npm test",
@@ -261,8 +285,10 @@ mod tests {
 
     #[test]
     fn ledger_has_its_web_page_in_both_languages() {
-        let ledger = TEMPLATES.iter().find(|it| it.name == "ledger").expect("it exists");
-        let (rust, typescript) = (crate_files(ledger, "bank"), typescript::files("ledger", "bank"));
+        let ledger =
+            TEMPLATES.iter().find(|template| template.name == "ledger").expect("it exists");
+        let rust = crate_files(ledger, "bank");
+        let typescript = typescript::files("ledger", "bank");
         for (files, manifest) in [(rust, "Cargo.toml"), (typescript, "package.json")] {
             assert!(files.contains_key("web/index.html") && files.contains_key("web/src/main.ts"));
             assert!(files[manifest].contains("\"web/src/client.ts\""), "{}", files[manifest]);

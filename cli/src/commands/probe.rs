@@ -2,11 +2,10 @@
 
 use clap::Args;
 use hyper::StatusCode;
+use quorate_operator::get_plain;
 use tokio::time::timeout;
 
-use crate::client::http::get_plain;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 
 pub(crate) const HELP: &str = "\
@@ -38,6 +37,6 @@ pub(crate) async fn run(args: &ProbeArgs, options: &GlobalArgs) -> Result {
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer in time".to_owned(),
     };
-    Err(CliError::new(Exit::UNREACHABLE, Slug::Unreachable, format!("{address}: {reason}"))
+    Err(CliError::unreachable(format!("{address}: {reason}"))
         .hint("the node must run, and have this port in `listen.health`"))
 }

@@ -1,7 +1,5 @@
-//! `quorate relay`: carries the messages between the services of a file.
+//! `quorate relay`: carries the messages between all services in the file of services, and serves metrics.
 
-#[path = "../../operator/src/relay.rs"]
-pub(crate) mod carrier;
 mod status;
 
 use std::net::SocketAddr;
@@ -11,16 +9,13 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use clap::Args;
 use quorate_node::admin::{HttpServer, serve};
+use quorate_operator::relay::{Outboxes, Relay};
 use quorate_runtime::metrics::CLASSIC_CONTENT_TYPE;
 use tokio::sync::watch;
 
-use self::carrier::Relay;
-use self::status::Outboxes;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
 use crate::options::GlobalArgs;
-use crate::services::Services;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
@@ -39,10 +34,11 @@ pub(crate) struct RelayArgs {
 }
 
 pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
+    let listed = options.all_clusters()?;
+    let clusters = listed.into_iter().map(|listed| listed.cluster).collect::<Result<Vec<_>>>()?;
     let mut signals = Signals::new()?;
-    let clusters = Services::read(options)?.clusters(options);
-    let clusters = clusters.iter().filter_map(|cluster| Some((cluster.place()?, cluster)));
-    let relay = Relay::new(clusters).await?;
+    let relay = Relay::new(clusters)?;
+    // The server runs until this value is dropped.
     let _server = match args.listen {
         Some(address) => Some(serve_metrics(address, relay.outboxes()).await?),
         None => None,

@@ -7,8 +7,8 @@ pub(crate) mod skip;
 use clap::Subcommand;
 
 use self::skip::RepairSkipArgs;
-use crate::client::online;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]

@@ -7,8 +7,7 @@ use quorate_node::Node;
 use quorate_node::config::{self, Config, JoinToken, LogFormat};
 use sd_notify::NotifyState;
 
-use crate::error::Result;
-use crate::exit_code::Exit;
+use crate::error::{Exit, Result};
 use crate::local_node::config::{ConfigSourceArgs, parse_log_filter, read_config};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::{compiler, driver, run_nodes};
@@ -38,18 +37,24 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     }
     run_nodes(async {
         let mut signals = Signals::new()?;
-        while serve(config.clone(), &mut signals).await? == End::Admitted {}
-        Ok(Exit::OK)
+        loop {
+            match serve(config.clone(), &mut signals).await? {
+                End::Stopped => return Ok(Exit::OK),
+                End::Admitted => {}
+            }
+        }
     })
 }
 
+/// The reason why one run of the node has ended.
 #[derive(PartialEq, Eq)]
 enum End {
     Stopped,
-    /// The node has taken its seat, and must start again with its new id.
+    /// The cluster has admitted the node to its seat (docs/run/seats.md). The node must start again, with its new id.
     Admitted,
 }
 
+/// Starts the node, and shuts it down after a signal, a failure or its admission.
 async fn serve(config: Config, signals: &mut Signals) -> Result<End> {
     let data_dir = config.node.data_dir.clone();
     let driver = driver()?;
@@ -63,20 +68,17 @@ async fn serve(config: Config, signals: &mut Signals) -> Result<End> {
         }
     };
     let node = started.map_err(|error| {
-        let exit = error.needs_operator().then_some(Exit::NEEDS_OPERATOR);
-        let error = start_error(&error, Some(&data_dir));
-        match exit {
-            Some(exit) => error.with_exit(exit),
-            None => error,
-        }
+        let explained = start_error(&error, Some(&data_dir));
+        if error.needs_operator() { explained.with_exit(Exit::NEEDS_OPERATOR) } else { explained }
     })?;
-    // Not only when there is a leader: systemctl must return, so that the next node can be started.
+    // Do not wait for a leader: systemctl must return, so that the next node can be started.
     notify(&[NotifyState::Ready, NotifyState::Status("started")]);
     let end = tokio::select! {
         () = signals.next_stop() => {
             tracing::info!("stopping");
             End::Stopped
         }
+        // The shutdown below returns the fault.
         _ = node.failed() => End::Stopped,
         () = node.admitted() => End::Admitted,
     };

@@ -4,8 +4,8 @@ mod list;
 
 use clap::Subcommand;
 
-use crate::client::online_with_all;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -17,6 +17,6 @@ pub(crate) enum ServiceCommand {
 
 pub(crate) fn run(command: &ServiceCommand, options: &GlobalArgs) -> Result {
     match command {
-        ServiceCommand::List => online_with_all(list::run(options), options),
+        ServiceCommand::List => online(list::run(options), options),
     }
 }

@@ -5,22 +5,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use humantime_serde::re::humantime::format_duration;
-use quorate_admin_api::{PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
+use quorate_admin_api::SessionInfo;
+use quorate_client::ClientBuilder;
+use quorate_operator::escape::one_line;
+use quorate_operator::{SessionCredentials, UnconfirmedPolicy};
 use quorate_protocol::SessionId;
 use serde::Serialize;
-use tokio::time::Instant;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::credentials::SessionCredentials;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
-use crate::client::online;
-use crate::client::session::Session;
-use crate::client::topology::discover;
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
+use crate::online::online;
 use crate::options::{Format, GlobalArgs, parse_timeout};
 use crate::terminal::confirm::confirm;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::{format_fields, format_table, print_result};
 
 /// Characters that the list shows of a session's capabilities.
@@ -111,35 +106,20 @@ pub(crate) fn run(command: &SessionCommand, options: &GlobalArgs) -> Result {
 }
 
 async fn list(args: &SessionListArgs, options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let limit = args.limit as usize;
-    let mut all =
-        SessionPage { next: args.after.map(|after| after.to_string()), ..SessionPage::default() };
-    loop {
-        let count = (limit - all.sessions.len()).min(PAGE_SESSIONS_MAX);
-        let list = async |admin: AdminClient| admin.sessions(count, all.next.as_deref()).await;
-        let page = topology.request(deadline, list).await?;
-        if all.applied_index == 0 {
-            all.applied_index = page.applied_index;
-        }
-        all.sessions.extend(page.sessions);
-        all.next = page.next;
-        if all.next.is_none() || all.sessions.len() >= limit {
-            break;
-        }
-    }
-    print_result(&all, |all| sessions_table(&all.sessions), options)?;
-    if let (Format::Text, Some(next)) = (options.output, all.next) {
+    let cluster = options.cluster()?;
+    let page = cluster.sessions(args.after, args.limit as usize).await?;
+    print_result(&page, |page| sessions_table(&page.sessions), options)?;
+    if options.output == Format::Text
+        && let Some(next) = page.next
+    {
         eprintln!("there are more sessions; add --limit N, or --after {next}");
     }
     Ok(Exit::OK)
 }
 
 async fn show(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let session = topology.request(deadline, async |admin| admin.session(args.id).await).await?;
+    let cluster = options.cluster()?;
+    let session = cluster.ask_any(async |node| node.session(args.id).await).await?;
     print_result(&session, session_details, options)
 }
 
@@ -150,21 +130,22 @@ struct NewSessionOutput {
 }
 
 async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
+    let cluster = options.cluster()?;
     let mut capabilities = BTreeMap::new();
     for (key, value) in &args.capabilities {
         if capabilities.insert(key, value).is_some() {
             return Err(CliError::input(format!("capability {key} is given twice")));
         }
     }
-    let topology = discover(options, deadline).await?;
-    let session = Session::open(options, &topology, deadline, |mut builder| {
+    let configure = |mut builder: ClientBuilder| {
         for (&key, &value) in &capabilities {
             builder = builder.capability(key, value);
         }
         builder.session_timeout(args.session_timeout)
-    })
-    .await?;
+    };
+    let deadline = cluster.deadline();
+    let discovery = cluster.discover(deadline).await?;
+    let session = discovery.open_session(deadline, configure).await?;
     let (id, secret) = session.client.session().expect("a connected client has a session");
     session.disconnect().await;
     let credentials = SessionCredentials::new(id, secret);
@@ -173,12 +154,13 @@ async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
 }
 
 async fn close(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     confirm(&format!("this closes session {} and disconnects its client", args.id), options)?;
     let unconfirmed = UnconfirmedPolicy::Unknown(
         "check with `quorate session show`; closing the session again does no harm",
     );
     let closed =
-        ask_leader(options, unconfirmed, async |admin| admin.close_session(args.id).await).await?;
+        cluster.ask_leader(unconfirmed, async |node| node.close_session(args.id).await).await?;
     print_result(&closed, |closed| format!("closed {}", closed.id), options)
 }
 
@@ -274,7 +256,6 @@ fn format_capabilities(session: &SessionInfo) -> String {
 
 #[cfg(test)]
 mod tests {
-
     use quorate_admin_api::LiveSessionInfo;
 
     use super::*;

@@ -2,16 +2,15 @@
 
 mod inspect;
 pub(crate) mod restore;
-pub(crate) mod save;
+mod save;
 
 use clap::Subcommand;
 
 use self::inspect::SnapshotInspectArgs;
 use self::restore::SnapshotRestoreArgs;
 use self::save::SnapshotSaveArgs;
-pub(crate) use self::save::Target;
-use crate::client::online;
 use crate::error::Result;
+use crate::online::online;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]

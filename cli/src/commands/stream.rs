@@ -1,26 +1,24 @@
 //! `quorate stream`: prints the requests that the module sends to a session.
+//!
+//! A module usually sends requests only after a command has asked for them, such as `watch key=a`. So the stream either
+//! begins with such a command, or resumes a session in which another client has sent it.
 
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
-use quorate_admin_api::PayloadKind;
 use quorate_client::ServerRequest;
+use quorate_core::module::PayloadKind;
+use quorate_operator::escape::one_line;
+use quorate_operator::{CallKind, Cluster, Session, call_error};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use crate::client::call::{CallArgs, list_names, open_session, route};
-use crate::client::credentials::SessionCredentials;
-use crate::client::partitions::on_cluster;
-use crate::client::session::{Session, call_error};
-use crate::client::topology::discover;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::call_args::{CallArgs, WrittenCall, read_credentials};
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::{Format, GlobalArgs};
-use crate::payload::UserPayload;
-use crate::payload::by_name::CallKind;
-use crate::terminal::escape::one_line;
+use crate::payload::by_name;
 use crate::terminal::output::{print, print_json};
 use crate::terminal::signals::Signals;
 
@@ -38,57 +36,66 @@ struct RequestOutput<'a> {
     request: &'a RawValue,
 }
 
-/// Prints a request, with the JSON of its payload.
-type PrintRequest = fn(&ServerRequest, &RawValue, Format) -> Result<()>;
+/// The output of a stream. The deprecated `quorate watch` has its own.
+pub(crate) struct RequestPrinter<'a> {
+    /// Tells the user that the stream has begun.
+    pub(crate) waiting_message: &'a str,
+    /// Prints a request, with the JSON of its payload.
+    pub(crate) print: fn(&ServerRequest, &RawValue, Format) -> Result<()>,
+    pub(crate) format: Format,
+}
 
 pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
-    print_with(args, "waiting for requests of the module", print_request, options).await
-}
-
-/// Runs the command. `waiting` tells the user that the stream has begun.
-pub(crate) async fn print_with(
-    args: &CallArgs,
-    waiting: &str,
-    print: PrintRequest,
-    options: &GlobalArgs,
-) -> Result {
     let deadline = Instant::now() + options.timeout;
-    if args.payload.is_empty() && args.session.is_some() {
-        options.check_one_cluster()?;
-    }
-    let (cluster, payload) = if args.payload.is_empty() {
-        (options.clone(), None)
-    } else {
-        route(&args.payload, CallKind::Command, options, deadline).await?
+    let session_option = args.session.as_deref();
+    let printer = RequestPrinter {
+        waiting_message: "waiting for requests of the module",
+        print: print_request,
+        format: options.output,
     };
-    on_cluster(&cluster, stream(args, payload, waiting, print, &cluster, deadline)).await
+    if !args.payload.is_empty() {
+        let partitions = options.partitions()?;
+        let mut command = WrittenCall::read(&args.payload)?;
+        let cluster = command.route(CallKind::Command, &partitions, deadline).await?;
+        let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
+        return cluster.naming_errors(streaming).await;
+    }
+    let Some(session_text) = session_option else {
+        let schema = options.partitions()?.schema(deadline).await?;
+        return by_name::list(&schema, CallKind::Command, options);
+    };
+    // Without a command, there is no key that could choose a partition.
+    let cluster = options.cluster()?;
+    // An empty option or variable names no session.
+    if session_text.trim().is_empty() {
+        let schema = cluster.active_schema(deadline).await?;
+        return by_name::list(&schema, CallKind::Command, options);
+    }
+    cluster.naming_errors(stream(&cluster, None, session_option, &printer, deadline)).await
 }
 
-async fn stream(
-    args: &CallArgs,
-    payload: Option<UserPayload>,
-    waiting: &str,
-    print: PrintRequest,
-    options: &GlobalArgs,
+/// Opens a session, or resumes that of `--session`. Sends the command, and prints requests until a signal or an error.
+/// `deadline` is for the start of the stream.
+pub(crate) async fn stream(
+    cluster: &Cluster,
+    command: Option<WrittenCall>,
+    session_option: Option<&str>,
+    printer: &RequestPrinter<'_>,
     deadline: Instant,
 ) -> Result {
-    let credentials = SessionCredentials::read(args.session.as_deref())?;
+    let credentials = read_credentials(session_option)?;
     let mut signals = Signals::new()?;
-    let (session, command) = match (args.payload.is_empty(), credentials) {
-        (false, _) => {
-            let (session, command, _) =
-                open_session(args, payload, CallKind::Command, options, deadline).await?;
-            (session, Some(command))
-        }
-        (true, Some(credentials)) => {
-            let topology = discover(options, deadline).await?;
-            (Session::resume(options, &topology, deadline, credentials).await?, None)
-        }
-        (true, None) => return list_names(CallKind::Command, options, deadline).await,
-    };
+    let discovery = cluster.discover(deadline).await?;
+    let mut command_bytes = None;
+    if let Some(command) = command {
+        let payload = command.into_payload(CallKind::Command, &discovery, deadline).await?;
+        let converter = discovery.converter();
+        command_bytes = Some(converter.to_bytes(PayloadKind::Command, payload, deadline).await?);
+    }
+    let session = discovery.session(credentials, deadline).await?;
     let result = tokio::select! {
-        result = print_requests(&session, command, waiting, print, options, deadline) => {
-            result.map(|never| match never {})
+        failure = print_requests(cluster, &session, command_bytes, printer, deadline) => {
+            failure.map(|never| match never {})
         }
         exit = signals.next() => Ok(exit),
     };
@@ -98,11 +105,10 @@ async fn stream(
 
 /// Sends the command, and prints requests until an error occurs.
 async fn print_requests(
+    cluster: &Cluster,
     session: &Session,
     command: Option<Vec<u8>>,
-    waiting: &str,
-    print: PrintRequest,
-    options: &GlobalArgs,
+    printer: &RequestPrinter<'_>,
     deadline: Instant,
 ) -> Result<Infallible> {
     let mut requests = session.client.requests().expect("this is the only receiver");
@@ -111,11 +117,13 @@ async fn print_requests(
     {
         return Err(call_error(&session.converter, error, deadline).await);
     }
-    eprintln!("{waiting} - press Ctrl+C to stop");
+    eprintln!("{} - press Ctrl+C to stop", printer.waiting_message);
     while let Some(request) = requests.next().await {
-        let (kind, deadline) = (PayloadKind::Request, Instant::now() + options.timeout);
-        let json = session.converter.to_json(kind, &request.payload, None, deadline).await?;
-        print(&request, &json, options.output)?;
+        let converter = &session.converter;
+        let json = converter
+            .to_json(PayloadKind::Request, &request.payload, None, cluster.deadline())
+            .await?;
+        (printer.print)(&request, &json, printer.format)?;
         request.ack();
     }
     Err(CliError::new(Exit::REFUSED, Slug::SessionEnded, session.describe_end().await))
@@ -124,18 +132,19 @@ async fn print_requests(
 fn print_request(request: &ServerRequest, json: &RawValue, format: Format) -> Result<()> {
     match format {
         Format::Text => print(&one_line(json.get())),
-        Format::Json => {
-            let (id, time) = (request.id.to_string(), format_time(request.created_at));
-            print_json(&RequestOutput { id, time, request: json })
-        }
+        Format::Json => print_json(&RequestOutput {
+            id: request.id.to_string(),
+            time: format_time(request.created_at),
+            request: json,
+        }),
     }
 }
 
 /// Formats milliseconds since the Unix epoch. Times outside of the years 1970 to 9999 become the
 /// nearest time inside.
 pub(crate) fn format_time(milliseconds: i64) -> String {
-    const LAST: u64 = 253_402_300_799_999;
-    let milliseconds = u64::try_from(milliseconds).unwrap_or(0).min(LAST);
+    const END_OF_YEAR_9999: u64 = 253_402_300_799_999;
+    let milliseconds = u64::try_from(milliseconds).unwrap_or(0).min(END_OF_YEAR_9999);
     format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(milliseconds)).to_string()
 }
 

@@ -1,44 +1,40 @@
-//! `quorate work`: a worker for the jobs of a module.
+//! `quorate work`: a worker that runs a program, or sends a webhook, for each job of a module.
 //!
-//! The module has typed jobs. Or it has the codec JSON, and the commands `done`, `failed` and `renew`, such as
-//! work-queue.
+//! With NAME, the worker takes typed jobs, whose reports the module's library handles. With
+//! `--capability`, it takes the jobs of a module that has the codec JSON and its own commands `done`,
+//! `failed` and `renew`, such as work-queue.
 //!
-//! The worker acknowledges a job when it receives it. If the worker is lost, the job's lease
-//! expires, and another worker gets the job. If the session ends, the worker kills its commands,
-//! because their results would be too late, and opens a new session.
+//! This file has the flags, and starts one loop of [`quorate_client::worker_loop`] for each partition
+//! of the service. A job then goes from [`adapter`] to [`runner`], and its result to [`reporters`].
 
+mod adapter;
+mod cluster;
 mod command;
 mod job;
+mod module_check;
+mod outcome;
+mod reporters;
+mod runner;
 mod webhook;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use futures::future::{join_all, try_join_all};
 use hyper::Uri;
-use quorate_admin_api::PayloadKind;
-use quorate_client::{CallError, CallRejection, Client, ConnectionState, ServerRequests};
-use quorate_guest::__private::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, WORK_ON};
+use quorate_client::ClientBuilder;
+use quorate_client::worker_loop::run_worker;
+use quorate_guest::__private::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORK_ON};
 use tokio::sync::watch;
-use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, timeout_at};
 
-use self::job::{Job, JobOutcome, JobReport, JobRunner, NOT_ASSIGNED};
+use self::adapter::CliAdapter;
+use self::cluster::{ServedCluster, Session};
+use self::module_check::{check_report_commands, check_typed_jobs};
+use self::runner::{Action, JobRunner};
 use self::webhook::Webhook;
-use crate::client::identity;
-use crate::client::partitions::on_cluster;
-use crate::client::session::{Session, call_error};
-use crate::client::topology::{discover, discover_members};
-use crate::compat::OldJob;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::options::{GlobalArgs, parse_timeout};
-use crate::payload::UserPayload;
-use crate::payload::by_name::active_schema;
-use crate::payload::converter::PayloadConverter;
-use crate::terminal::escape::one_line;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
@@ -67,12 +63,6 @@ Examples:
   quorate work --capability resize=v1
   quorate work --capability resize=v1 --exec 'tr a-z A-Z' --jobs 4
   quorate work --capability count=v1 --capability sort=v2 --exec ./handler -o json";
-
-/// Pause between attempts to open another session.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// Time for running jobs to end after a signal, and for the cluster to accept their results.
-const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkArgs {
@@ -109,8 +99,11 @@ pub(crate) struct Capability {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
-    let is_name = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    is_name.then(|| text.to_owned()).ok_or_else(|| "expected only a-z, 0-9 and -".to_owned())
+    let is_valid = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if !is_valid {
+        return Err("expected only a-z, 0-9 and -".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_capability(text: &str) -> Result<Capability, String> {
@@ -127,83 +120,51 @@ fn parse_capability(text: &str) -> Result<Capability, String> {
     Ok(Capability { name: name.to_owned(), version: version.to_owned() })
 }
 
-enum SessionEnd {
-    Signal(Exit),
-    /// The cluster ended the session.
-    Lost,
+impl WorkArgs {
+    fn action(&self) -> Result<Action> {
+        if let Some(url) = &self.post {
+            let webhook = Webhook::new(url.clone(), &self.headers)?;
+            return Ok(Action::Post(Box::new(webhook)));
+        }
+        match &self.exec {
+            Some(command) => Ok(Action::Exec(command.clone())),
+            None => Ok(Action::Print),
+        }
+    }
+
+    /// Adds the capabilities that tell the module which jobs this worker takes, and how many at a time.
+    fn configure_session(&self, mut builder: ClientBuilder) -> ClientBuilder {
+        for Capability { name, version } in &self.capabilities {
+            builder = builder.capability(name, version);
+        }
+        if let Some(name) = &self.name {
+            builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
+        }
+        builder
+            .capability(SLOTS_CAPABILITY, self.jobs.to_string())
+            .session_timeout(self.session_timeout)
+    }
 }
 
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
+    let clusters = ServedCluster::all(options)?;
     check_capabilities(args)?;
-    let webhook = args.post.clone().map(|url| Webhook::new(url, &args.headers)).transpose()?;
-    let clusters = options.clusters()?;
-    // Each of them receives every signal.
-    let mut signals = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
+    let action = args.action()?;
+    // The loop of each cluster has its own listener, and each listener receives every signal.
+    let mut listeners = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
     let sessions = tokio::select! {
-        sessions = first_sessions(args, &clusters) => sessions?,
-        exit = signals[0].next() => return Ok(exit),
+        sessions = open_first_sessions(args, &clusters) => sessions?,
+        exit = listeners[0].next() => return Ok(exit),
     };
     eprintln!("waiting for jobs - press Ctrl+C to stop");
-    let workers =
-        clusters.iter().zip(sessions).zip(signals).map(|((cluster, session), signals)| {
-            on_cluster(cluster, serve(session, args, webhook.clone(), cluster, signals))
-        });
-    Ok(try_join_all(workers).await?[0])
-}
 
-/// Checks the module of each cluster, and opens a session there. A partition that is down has none, so that the
-/// others are served meanwhile.
-async fn first_sessions(args: &WorkArgs, clusters: &[GlobalArgs]) -> Result<Vec<Option<Session>>> {
-    let sessions = clusters.iter().map(|cluster| {
-        on_cluster(cluster, async move {
-            match &args.name {
-                Some(name) => check_jobs(name, cluster).await?,
-                None => check_module(cluster).await?,
-            }
-            open_session(args, cluster).await
-        })
-    });
-    let sessions = join_all(sessions).await;
-    let is_any_open = sessions.iter().any(|session| session.is_ok());
-    let mut errors = sessions.iter().filter_map(|session| session.as_ref().err());
-    let error = errors.find(|error| !is_any_open || error.exit() != Exit::UNREACHABLE).cloned();
-    let Some(error) = error else { return Ok(sessions.into_iter().map(Result::ok).collect()) };
-    join_all(sessions.into_iter().flatten().map(Session::close)).await;
-    Err(error)
-}
-
-/// Runs the jobs of one cluster, until a signal comes.
-async fn serve(
-    mut first: Option<Session>,
-    args: &WorkArgs,
-    webhook: Option<Webhook>,
-    options: &GlobalArgs,
-    mut signals: Signals,
-) -> Result {
-    loop {
-        let session = match first.take() {
-            Some(session) => session,
-            None => tokio::select! {
-                session = reopen_session(args, options) => session,
-                exit = signals.next() => return Ok(exit),
-            },
-        };
-        match run_jobs(&session.client, args, webhook.clone(), options, &mut signals).await {
-            Ok(SessionEnd::Signal(exit)) => {
-                // This gives unfinished jobs to other workers at once.
-                session.close().await;
-                return Ok(exit);
-            }
-            Ok(SessionEnd::Lost) => {
-                let ended = one_line(&session.describe_end().await);
-                eprintln!("{ended}; other workers get its jobs; opening another session");
-            }
-            Err(error) => {
-                session.close().await;
-                return Err(error);
-            }
-        }
+    let mut loops = Vec::new();
+    for ((cluster, session), signals) in clusters.iter().zip(sessions).zip(listeners) {
+        loops.push(cluster.naming_errors(serve(args, &action, options, cluster, session, signals)));
     }
+    // The same signal ends all loops, so they have the same exit code.
+    let exits = try_join_all(loops).await?;
+    Ok(exits[0])
 }
 
 fn check_capabilities(args: &WorkArgs) -> Result<()> {
@@ -217,147 +178,62 @@ fn check_capabilities(args: &WorkArgs) -> Result<()> {
     Ok(())
 }
 
-async fn open_session(args: &WorkArgs, options: &GlobalArgs) -> Result<Session> {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    Session::open(options, &topology, deadline, |mut builder| {
-        for Capability { name, version } in &args.capabilities {
-            builder = builder.capability(name, version);
-        }
-        if let Some(name) = &args.name {
-            builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
-        }
-        builder
-            .capability(SLOTS_CAPABILITY, args.jobs.to_string())
-            .session_timeout(args.session_timeout)
-    })
-    .await
-}
-
-/// Retries until it succeeds.
-async fn reopen_session(args: &WorkArgs, options: &GlobalArgs) -> Session {
-    loop {
-        match on_cluster(options, open_session(args, options)).await {
-            Ok(session) => return session,
-            Err(error) => error.report(options.output, options.is_colored()),
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// Checks that the active module has these typed jobs. No job has the id 0, so the report changes nothing.
-async fn check_jobs(name: &str, options: &GlobalArgs) -> Result<()> {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let session = Session::open(options, &topology, deadline, |builder| builder).await?;
-    let outcome = session.client.call_bytes(JobReports::renewal(name, 0).command()).await;
-    session.close().await;
-    match outcome {
-        Err(CallError::Rejected {
-            rejection: CallRejection::Application { code: NOT_ASSIGNED, .. },
-            ..
-        }) => Ok(()),
-        Ok(_) | Err(CallError::Rejected { .. }) => {
-            let text = format!("the module has no typed jobs `{name}`");
-            Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
-                .hint("jobs with a capability need --capability (docs/build/jobs.md)"))
-        }
-        Err(error) => Err(call_error(&PayloadConverter::new(&topology), error, deadline).await),
-    }
-}
-
-/// Checks that the active module takes the reports of a worker. Otherwise, the worker would wait for ever.
-async fn check_module(options: &GlobalArgs) -> Result<()> {
-    // The schema comes from the admin API, which only operators can use.
-    if identity::check_operator().is_err() {
-        return Ok(());
-    }
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover_members(options, deadline).await?;
-    let schema = match active_schema(&topology, deadline).await {
-        Err(error) if matches!(error.slug(), Slug::NoSchema | Slug::NodeTooOld) => {
-            let probe = serde_json::from_str(OldJob::PROBE).expect("the probe is JSON");
-            let converter = PayloadConverter::new(&topology);
-            let probe =
-                converter.to_bytes(PayloadKind::Command, UserPayload::Json(probe), deadline);
-            return probe.await.map(drop).map_err(|_| error);
-        }
-        schema => schema?,
-    };
-    let commands = schema.commands();
-    let missing = ["done", "failed", "renew"]
-        .into_iter()
-        .find(|name| commands.iter().all(|command| command.name != *name));
-    let Some(missing) = missing else {
-        return Ok(());
-    };
-    let text = format!("the module {} has no command `{missing}` for workers", schema.name);
-    Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
-        .hint("docs/build/jobs.md shows the commands that a worker needs"))
-}
-
-/// Runs the jobs of one session.
-async fn run_jobs(
-    client: &Client,
+/// Opens a session with each cluster. Returns `None` for a partition that is unreachable, so that the
+/// others are served meanwhile.
+///
+/// Fails if no cluster is reachable, or if any cluster has a different error.
+async fn open_first_sessions(
     args: &WorkArgs,
-    webhook: Option<Webhook>,
-    options: &GlobalArgs,
-    signals: &mut Signals,
-) -> Result<SessionEnd> {
-    let mut requests = client.requests().expect("this is the only receiver");
-    let mut state = client.state();
-    let (stop, stopped) = watch::channel(());
-    let runner = Arc::new(JobRunner {
-        client: client.clone(),
-        name: args.name.clone(),
-        exec: args.exec.clone(),
-        webhook,
-        format: options.output,
-        stopped,
-    });
-    let partition = options.place().filter(|place| place.count > 1).map(|place| place.partition);
-    // Dropping the set kills the commands that still run.
-    let mut running = JoinSet::new();
-    loop {
-        tokio::select! {
-            exit = signals.next() => {
-                drop(stop);
-                let deadline = Instant::now() + STOP_TIMEOUT;
-                while let Ok(Some(report)) = timeout_at(deadline, running.join_next()).await {
-                    print_report(report, options)?;
-                }
-                return Ok(SessionEnd::Signal(exit));
-            }
-            job = next_job(&mut requests), if running.len() < args.jobs as usize => match job? {
-                Some(job) => drop(running.spawn(Arc::clone(&runner).run(job.of(partition)))),
-                None => return Ok(SessionEnd::Lost),
-            },
-            Some(report) = running.join_next() => print_report(report, options)?,
-            // Notices the end of the session also while no more jobs are accepted. Nothing else
-            // disconnects the client.
-            _ = state.wait_for(|state| *state == ConnectionState::Disconnected) => {
-                return Ok(SessionEnd::Lost);
-            }
+    clusters: &[ServedCluster],
+) -> Result<Vec<Option<Session>>> {
+    let attempts =
+        clusters.iter().map(|cluster| cluster.naming_errors(check_and_open(args, cluster)));
+    let results = join_all(attempts).await;
+    let is_any_open = results.iter().any(|result| result.is_ok());
+
+    let mut sessions = Vec::new();
+    let mut first_error = None;
+    for result in results {
+        match result {
+            Ok(session) => sessions.push(Some(session)),
+            Err(error) if is_any_open && error.exit() == Exit::UNREACHABLE => sessions.push(None),
+            Err(error) if first_error.is_none() => first_error = Some(error),
+            Err(_) => {}
         }
     }
-}
-
-/// Returns the next job, or `None` when the session has ended.
-async fn next_job(requests: &mut ServerRequests) -> Result<Option<Job>> {
-    let Some(request) = requests.next().await else {
-        return Ok(None);
-    };
-    let job = Job::parse(&request.payload)?;
-    request.ack();
-    Ok(Some(job))
-}
-
-fn print_report(report: Result<Result<JobReport>, JoinError>, options: &GlobalArgs) -> Result<()> {
-    let report =
-        report.map_err(|error| CliError::host(format!("the task of a job: {error}")))??;
-    match report.outcome {
-        // Another worker will report the job.
-        JobOutcome::GivenBack => Ok(()),
-        _ => report.print(options.output),
+    if let Some(error) = first_error {
+        join_all(sessions.into_iter().flatten().map(Session::close)).await;
+        return Err(error);
     }
+    Ok(sessions)
+}
+
+/// Checks that the active module suits this worker, and opens the worker's session.
+async fn check_and_open(args: &WorkArgs, cluster: &ServedCluster) -> Result<Session> {
+    match &args.name {
+        Some(name) => check_typed_jobs(cluster, name).await?,
+        None => check_report_commands(cluster).await?,
+    }
+    cluster.open_session(|builder| args.configure_session(builder)).await
+}
+
+/// Runs the jobs of one cluster until a signal arrives. Returns the exit code for that signal.
+async fn serve(
+    args: &WorkArgs,
+    action: &Action,
+    options: &GlobalArgs,
+    cluster: &ServedCluster,
+    first_session: Option<Session>,
+    mut signals: Signals,
+) -> Result {
+    let (stop_jobs, stopped) = watch::channel(());
+    let stop = async {
+        let exit = signals.next().await;
+        // Closing the channel tells the running jobs to end.
+        drop(stop_jobs);
+        exit
+    };
+    let runner = JobRunner { action, format: options.output, stopped };
+    let adapter = CliAdapter { args, cluster, runner, options };
+    run_worker(&adapter, first_session, stop).await
 }

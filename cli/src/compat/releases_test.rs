@@ -1,4 +1,4 @@
-//! Holds the command line and the names of errors against each release.
+//! Checks that the command line and the names of errors are compatible with each release.
 //!
 //! The files in `cli/tests/releases/` and `tests/releases/` come from the help and the explanations that the
 //! released programs printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
@@ -12,6 +12,7 @@ use super::*;
 use crate::command_line::{Cli, Command};
 use crate::commands::explain;
 
+/// Returns the content of a file in each release, the oldest first.
 macro_rules! golden {
     ($file:literal) => {
         [
@@ -25,50 +26,75 @@ macro_rules! golden {
     };
 }
 
-/// Describes a command and those below it, in the form of `command-line.txt`.
-fn describe(command: &clap::Command, path: &str, facts: &mut BTreeSet<String>) {
+/// Returns the facts about a whole command line, in the form of `command-line.txt`.
+fn facts_of(mut cli: clap::Command) -> BTreeSet<String> {
+    cli.build();
+    let mut facts = BTreeSet::new();
+    add_facts(&cli, "quorate", &mut facts);
+    facts
+}
+
+/// Adds the facts about a command and its subcommands, such as `quorate call --hex takes a value`.
+fn add_facts(command: &clap::Command, path: &str, facts: &mut BTreeSet<String>) {
     facts.insert(path.to_owned());
     for argument in command.get_arguments() {
-        let longs = argument.get_long().into_iter();
-        let longs = longs.chain(argument.get_all_aliases().unwrap_or_default());
-        let position = argument.get_index().map(|index| format!("#{index}"));
-        let shorts = argument.get_short().into_iter();
-        let shorts = shorts.chain(argument.get_all_short_aliases().unwrap_or_default());
-        let mut details = vec![match argument.get_action() {
-            ArgAction::Set | ArgAction::Append => "takes a value".to_owned(),
-            _ => "takes no value".to_owned(),
-        }];
-        details.extend(argument.is_global_set().then(|| "is global".to_owned()));
-        details.extend(shorts.map(|short| format!("short -{short}")));
-        details.extend(argument.get_env().map(|name| format!("env {}", name.display())));
-        let defaults = argument.get_default_values().iter();
-        details.extend(defaults.map(|value| format!("default {}", value.display())));
-        for value in argument.get_possible_values() {
-            details.extend(value.get_name_and_aliases().map(|name| format!("value {name}")));
-        }
-        for name in longs.map(|long| format!("--{long}")).chain(position) {
-            facts.extend(details.iter().map(|detail| format!("{path} {name} {detail}")));
+        for name in names_of(argument) {
+            for detail in details_of(argument) {
+                facts.insert(format!("{path} {name} {detail}"));
+            }
         }
     }
-    for below in command.get_subcommands() {
-        for name in below.get_all_aliases().chain([below.get_name()]) {
-            describe(below, &format!("{path} {name}"), facts);
+    for subcommand in command.get_subcommands() {
+        for name in subcommand.get_all_aliases().chain([subcommand.get_name()]) {
+            add_facts(subcommand, &format!("{path} {name}"), facts);
         }
     }
 }
 
+/// Returns each long flag of an argument, or its position, such as `#1`.
+fn names_of(argument: &clap::Arg) -> Vec<String> {
+    let aliases = argument.get_all_aliases().unwrap_or_default();
+    let longs = argument.get_long().into_iter().chain(aliases);
+    let mut names: Vec<_> = longs.map(|long| format!("--{long}")).collect();
+    if let Some(index) = argument.get_index() {
+        names.push(format!("#{index}"));
+    }
+    names
+}
+
+fn details_of(argument: &clap::Arg) -> Vec<String> {
+    let mut details = vec![match argument.get_action() {
+        ArgAction::Set | ArgAction::Append => "takes a value".to_owned(),
+        _ => "takes no value".to_owned(),
+    }];
+    if argument.is_global_set() {
+        details.push("is global".to_owned());
+    }
+    let short_aliases = argument.get_all_short_aliases().unwrap_or_default();
+    for short in argument.get_short().into_iter().chain(short_aliases) {
+        details.push(format!("short -{short}"));
+    }
+    if let Some(variable) = argument.get_env() {
+        details.push(format!("env {}", variable.display()));
+    }
+    for default in argument.get_default_values() {
+        details.push(format!("default {}", default.display()));
+    }
+    for value in argument.get_possible_values() {
+        details.extend(value.get_name_and_aliases().map(|name| format!("value {name}")));
+    }
+    details
+}
+
 #[test]
 fn released_commands_flags_variables_defaults_and_values_exist() {
-    let facts = |mut command: clap::Command| {
-        let mut facts = BTreeSet::new();
-        command.build();
-        describe(&command, "quorate", &mut facts);
-        facts
-    };
-    let (current, old) = (facts(Cli::command()), facts(OldCli::command()));
+    let current = facts_of(Cli::command());
+    let old_syntax = facts_of(OldCli::command());
     let releases = golden!("command-line.txt");
-    let released = releases[0].lines().filter(|fact| !old.contains(*fact));
-    let released = released.chain(releases[1..].iter().flat_map(|it| it.lines()));
+    // Only the first release may rely on the second parser.
+    let of_first_release = releases[0].lines().filter(|fact| !old_syntax.contains(*fact));
+    let of_later_releases = releases[1..].iter().flat_map(|file| file.lines());
+    let released = of_first_release.chain(of_later_releases);
     let missing: Vec<_> = released.filter(|fact| !current.contains(*fact)).collect();
     assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
 }
@@ -76,7 +102,7 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
 /// Finds a new required argument, or a narrower syntax of a value.
 #[test]
 fn released_examples_are_accepted() {
-    for line in golden!("examples.jsonl").iter().flat_map(|it| it.lines()) {
+    for line in golden!("examples.jsonl").iter().flat_map(|file| file.lines()) {
         let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
         if let Err(error) = Cli::parse_line(words) {
             panic!("{line}: {error}");
@@ -86,7 +112,7 @@ fn released_examples_are_accepted() {
 
 #[test]
 fn released_errors_keep_their_names_and_exit_codes() {
-    for line in golden!("errors.txt").iter().flat_map(|it| it.lines()) {
+    for line in golden!("errors.txt").iter().flat_map(|file| file.lines()) {
         let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));
         assert!(exit.is_empty() || page.contains(&format!("Exit code {exit}")), "{line}");
@@ -118,7 +144,8 @@ async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
 #[test]
 fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     let slug = |code: &str, message: &str| {
-        let (code, message) = (code.to_owned(), message.to_owned());
+        let code = code.to_owned();
+        let message = message.to_owned();
         CliError::from(ErrorBody { code, message, hint: None, leader: None }).slug()
     };
     assert_eq!(slug("not-found", "no such path"), Slug::NodeTooOld);

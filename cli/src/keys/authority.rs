@@ -1,4 +1,4 @@
-//! The certificate authority of a cluster.
+//! The certificate authority of a cluster. It signs the TLS certificates of nodes and operators.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,9 +8,11 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,
 };
 
+use crate::error::CliError;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const AUTHORITY_VALID: Duration = DAY.saturating_mul(30 * 365);
-/// Long, because a forgotten renewal stops the cluster. To lock out an operator, the file `clients` is
+/// Long, because a forgotten renewal stops the cluster. To revoke an operator, the file `clients` is
 /// enough.
 const CERTIFICATE_VALID: Duration = DAY.saturating_mul(5 * 365);
 /// All authorities have the same name, so that their private key is enough to sign.
@@ -43,9 +45,13 @@ impl Authority {
     }
 }
 
-/// Makes a private key for a certificate, in PEM.
+/// Generates a private key for a certificate, in PEM.
 pub(super) fn generate_key() -> Result<String, Error> {
     Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem())
+}
+
+pub(super) fn certificate_error(error: Error) -> CliError {
+    CliError::host(format!("cannot generate a certificate: {error}"))
 }
 
 fn authority_params() -> Result<CertificateParams, Error> {
@@ -57,12 +63,16 @@ fn authority_params() -> Result<CertificateParams, Error> {
 
 fn params(valid: Duration, names: &[String]) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::new(names)?;
-    let name = names.last().map_or(AUTHORITY_NAME, String::as_str);
+    let name = match names.last() {
+        Some(name) => name.as_str(),
+        // Only the authority's own certificate has no names.
+        None => AUTHORITY_NAME,
+    };
     params.distinguished_name.push(DnType::CommonName, name);
     let mut serial = [0; 16];
     OsRandomness.fill(&mut serial);
     params.serial_number = Some(SerialNumber::from_slice(&serial));
-    // The clock of another computer may be slow.
+    // The clock of another machine may be behind.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(DAY);
     params.not_after = date_time_ymd(1970, 1, 1) + now + valid;

@@ -1,67 +1,84 @@
-//! The identity of a client or an operator, from `quorate access`.
+//! The directory with the identity of one client or operator, as `quorate access` generates it.
+//!
+//! The directory appears complete or not at all, and is never replaced. It records for whom it was generated, so that
+//! a repeated command can use the same key again.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_admin_api::NewKey;
 use quorate_core::access::Rights;
 use quorate_node::access::certified_key;
-use quorate_node::identity::{CURVE_KEYS, FILE_BYTES_MAX, TOKEN, bearer_token};
+use quorate_node::identity::{CURVE_KEYS, TOKEN, bearer_token};
+use quorate_operator::Cluster;
 use quorate_zmtp::curve::SecretKey;
 
-use super::cluster_folder::{ClusterFolder, create_file, file_error};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::terminal::input::read_text;
+use super::cluster_folder::ClusterFolder;
+use super::files::{CLUSTER_KEY, create_file, create_files, file_error, read};
+use crate::error::{CliError, Exit, Result, Slug};
 
-const CLUSTER_KEY: &str = "cluster.pub";
-/// Has the name and the rights. Only a command for the same ones uses the key again.
+/// The file with the name and the rights for which the identity was generated.
 const PURPOSE: &str = "name";
 
-/// A folder that may not exist yet. It appears complete or not at all, and is never replaced.
+/// The directory may not exist yet.
 pub(crate) struct ClientFolder {
     path: PathBuf,
+    /// The name of the client or operator.
     name: String,
+    /// The cluster's public CURVE key.
     cluster_key: String,
-    /// Signs the certificate of an operator.
+    /// Signs the certificate of an operator. `None` for a client.
     authority: Option<ClusterFolder>,
 }
 
 impl ClientFolder {
-    /// Describes the folder of `name`, in the cluster of this process's identity. Writes nothing.
-    pub(crate) fn new(path: &Path, name: &str, ca: Option<&Path>) -> Result<Self> {
-        let own = crate::client::identity::get().ok_or_else(|| {
-            CliError::input("only a secure cluster has a list of clients")
-                .hint("--identity, or QUORATE_IDENTITY, must name the identity of an operator")
-        })?;
-        let authority = ca.map(ClusterFolder::open).transpose()?;
-        if let Some((ca, authority)) = ca.zip(authority.as_ref())
-            && !authority.is_trusted_by(&own.folder)?
-        {
-            let text = format!("--ca {} has the identities of another cluster", ca.display());
-            return Err(CliError::input(text));
-        }
-        let cluster_key = first_line(&own.folder.join(CLUSTER_KEY))?;
+    /// Describes the directory for `name`, and writes nothing. The cluster's public key comes from the identity with
+    /// which this process reaches `cluster`. `ca` is the directory from `quorate identity new`, for an operator.
+    pub(crate) fn new(
+        cluster: &Cluster,
+        path: &Path,
+        name: &str,
+        ca: Option<&Path>,
+    ) -> Result<Self> {
+        let Some(own_identity) = cluster.identity() else {
+            return Err(CliError::input("only a secure cluster has a list of clients")
+                .hint("--identity, or QUORATE_IDENTITY, must name the identity of an operator"));
+        };
+        let own_directory = own_identity.directory();
+        let authority = ca.map(|ca| open_authority(ca, own_directory)).transpose()?;
+        let cluster_key = first_line(&own_directory.join(CLUSTER_KEY))?;
         let path = std::path::absolute(path).map_err(|error| file_error("find", path, &error))?;
         Ok(Self { path, name: name.to_owned(), cluster_key, authority })
     }
 
-    /// Returns the public key that an earlier run of the same command has generated.
+    /// Returns the key for the list of clients. Generates the identity, unless an earlier attempt has done so.
+    pub(crate) fn find_or_create(&self, rights: Rights) -> Result<NewKey> {
+        let public_key = match self.existing_key(rights)? {
+            Some(public_key) => public_key,
+            None => self.create(rights)?,
+        };
+        Ok(NewKey { name: self.name.clone(), public_key, rights: rights.name().to_owned() })
+    }
+
+    /// Returns the public key that an earlier attempt has generated, or `None` if the directory is missing or empty.
     ///
     /// # Errors
-    /// If the folder has anything else.
+    /// If the directory has anything but an identity for the same name, rights and cluster.
     pub(crate) fn existing_key(&self, rights: Rights) -> Result<Option<String>> {
-        match fs::read_dir(&self.path).map(|mut entries| entries.next()) {
-            Ok(Some(_)) => {}
-            Ok(None) => return Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(file_error("read", &self.path, &error)),
+        if self.is_missing_or_empty()? {
+            return Ok(None);
         }
-        let has = |file, text: &str| first_line(&self.path.join(file)).is_ok_and(|it| it == text);
-        if !has(PURPOSE, &self.purpose(rights)) || !has(CLUSTER_KEY, &self.cluster_key) {
-            let (path, name, rights) = (self.path.display(), &self.name, rights.name());
-            let text = format!("{path} exists, and is not a new identity of {name} ({rights})");
+        let is_ours = self.has_line(PURPOSE, &self.purpose(rights))
+            && self.has_line(CLUSTER_KEY, &self.cluster_key);
+        if !is_ours {
+            let text = format!(
+                "{} exists, and is not a new identity of {} ({})",
+                self.path.display(),
+                self.name,
+                rights.name()
+            );
             return Err(CliError::new(Exit::REFUSED, Slug::IdentityExists, text)
                 .hint("keys are never replaced; name another directory with --out"));
         }
@@ -71,49 +88,81 @@ impl ClientFolder {
         Ok(Some(key.public_key().to_string()))
     }
 
-    /// Generates the identity, and returns its public key once all files are durable.
-    pub(crate) fn create(&self, rights: Rights) -> Result<String> {
+    fn is_missing_or_empty(&self) -> Result<bool> {
+        match fs::read_dir(&self.path) {
+            Ok(mut entries) => Ok(entries.next().is_none()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            Err(error) => Err(file_error("read", &self.path, &error)),
+        }
+    }
+
+    fn has_line(&self, file: &str, expected: &str) -> bool {
+        first_line(&self.path.join(file)).is_ok_and(|line| line == expected)
+    }
+
+    /// Generates the identity in a temporary directory, and renames that. Returns the public key once all files are
+    /// durable.
+    fn create(&self, rights: Rights) -> Result<String> {
         let failed = |error: io::Error| file_error("create", &self.path, &error);
         let parent = self.path.parent().unwrap_or(&self.path);
-        let mut builder = tempfile::Builder::new();
-        builder.prefix(".new-identity-").permissions(fs::Permissions::from_mode(0o700));
-        let new = builder.tempdir_in(parent).map_err(failed)?;
+        let temporary = tempfile::Builder::new()
+            .prefix(".new-identity-")
+            .permissions(fs::Permissions::from_mode(0o700))
+            .tempdir_in(parent)
+            .map_err(failed)?;
         let key = SecretKey::generate();
-        for (file, line) in [
-            (CURVE_KEYS, key.to_string()),
-            (TOKEN, bearer_token(&key)),
-            (CLUSTER_KEY, self.cluster_key.clone()),
-            (PURPOSE, self.purpose(rights)),
-        ] {
-            create_file(&new.path().join(file), &format!("{line}\n"))?;
-        }
-        if let Some(authority) = &self.authority {
-            let role = if rights == Rights::Operator { "admin" } else { rights.name() };
-            let names =
-                [certified_key(key.public_key().as_bytes()), format!("{}.{role}", self.name)];
-            for (file, text) in authority.certificate_files(&names)? {
-                create_file(&new.path().join(file), &text)?;
-            }
-        }
-        let publish = || {
-            for file in fs::read_dir(new.path())? {
-                File::open(file?.path())?.sync_all()?;
-            }
-            File::open(new.path())?.sync_all()?;
-            // Fails if another command has filled the folder meanwhile.
-            fs::rename(new.path(), &self.path)?;
-            File::open(parent)?.sync_all()
-        };
-        publish().map_err(failed)?;
+        self.write_files(temporary.path(), &key, rights)?;
+        rename_durably(temporary.path(), &self.path, parent).map_err(failed)?;
         Ok(key.public_key().to_string())
     }
 
+    fn write_files(&self, directory: &Path, key: &SecretKey, rights: Rights) -> Result<()> {
+        for (file, line) in [
+            (CURVE_KEYS, key.to_string()),
+            (TOKEN, bearer_token(key)),
+            (CLUSTER_KEY, self.cluster_key.clone()),
+            (PURPOSE, self.purpose(rights)),
+        ] {
+            create_file(&directory.join(file), &format!("{line}\n"))?;
+        }
+        if let Some(authority) = &self.authority {
+            let role = if rights == Rights::Operator { "admin" } else { rights.name() };
+            // The certificate also names the CURVE key, so that revoking this key revokes the certificate too.
+            let names =
+                [certified_key(key.public_key().as_bytes()), format!("{}.{role}", self.name)];
+            create_files(&authority.certificate_files(directory, &names)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the line of the file [`PURPOSE`].
     fn purpose(&self, rights: Rights) -> String {
         format!("{} {}", self.name, rights.name())
     }
 }
 
+/// Opens the directory of `--ca`, and checks that the identity in `own_directory` belongs to the same cluster.
+fn open_authority(ca: &Path, own_directory: &Path) -> Result<ClusterFolder> {
+    let authority = ClusterFolder::open(ca)?;
+    if !authority.is_trusted_by(own_directory)? {
+        let text = format!("--ca {} has the identities of another cluster", ca.display());
+        return Err(CliError::input(text));
+    }
+    Ok(authority)
+}
+
+/// Syncs the directory `from` with its files, renames it within `parent`, and syncs the new name.
+fn rename_durably(from: &Path, to: &Path, parent: &Path) -> io::Result<()> {
+    for file in fs::read_dir(from)? {
+        File::open(file?.path())?.sync_all()?;
+    }
+    File::open(from)?.sync_all()?;
+    // Fails if another command has filled the directory meanwhile.
+    fs::rename(from, to)?;
+    File::open(parent)?.sync_all()
+}
+
 fn first_line(file: &Path) -> Result<String> {
-    let text = read_text(file, FILE_BYTES_MAX)?;
+    let text = read(file)?;
     Ok(text.trim_start().lines().next().unwrap_or_default().trim().to_owned())
 }

@@ -1,4 +1,7 @@
-//! The names and the Secret of a release of the Helm chart. They must match `packaging/helm/templates/`.
+//! The host names and the Kubernetes Secret for a cluster that runs as a Helm release.
+//!
+//! Each pod is one seat. One Secret has the identities of all seats. The names here must match
+//! `packaging/helm/templates/`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,9 +10,9 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// The file with the Secret, in the folder of a cluster.
+/// The file with the Secret, in the directory of a cluster.
 pub(crate) const SECRET: &str = "secret.yaml";
-/// Names the release, so that each change of the folder can write the Secret again.
+/// The file that names the release, so that each change of the directory can write the Secret again.
 pub(crate) const RELEASE: &str = "kubernetes.txt";
 
 /// A release and its namespace, written as `orders.shop`.
@@ -23,11 +26,6 @@ impl FromStr for Release {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_label = |label: &str, bytes_max| {
-            (1..=bytes_max).contains(&label.len())
-                && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-                && label.trim_matches('-') == label
-        };
         let (name, namespace) =
             text.split_once('.').ok_or("expected RELEASE.NAMESPACE, such as orders.shop")?;
         if !is_label(name, 40) || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
@@ -38,6 +36,14 @@ impl FromStr for Release {
         }
         Ok(Self { name: name.to_owned(), namespace: namespace.to_owned() })
     }
+}
+
+/// Returns true for a DNS label of at most `bytes_max` bytes, as Kubernetes requires it for names.
+fn is_label(label: &str, bytes_max: usize) -> bool {
+    (1..=bytes_max).contains(&label.len())
+        && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && !label.starts_with('-')
+        && !label.ends_with('-')
 }
 
 impl fmt::Display for Release {
@@ -51,20 +57,24 @@ impl Release {
     /// certificate an ending such as `.backup` is the role of an operator.
     pub(crate) fn hosts(&self, seat: u64) -> Vec<String> {
         let Self { name, namespace } = self;
-        let long = [format!("{name}-http.{namespace}.svc"), format!("{name}-{seat}.{self}.svc")];
-        let long = long.into_iter().flat_map(|host| [format!("{host}.cluster.local"), host]);
-        ["localhost".to_owned(), "127.0.0.1".to_owned(), format!("{name}-http")]
-            .into_iter()
-            .chain(long)
-            .collect()
+        let mut hosts =
+            vec!["localhost".to_owned(), "127.0.0.1".to_owned(), format!("{name}-http")];
+        let http_service = format!("{name}-http.{namespace}.svc");
+        let pod = format!("{name}-{seat}.{name}.{namespace}.svc");
+        for host in [http_service, pod] {
+            hosts.push(format!("{host}.cluster.local"));
+            hosts.push(host);
+        }
+        hosts
     }
 
-    /// Returns the manifest of the Secret with these files.
+    /// Returns the manifest of the Secret. `files` maps the name of each file to its content.
     pub(super) fn secret(&self, files: &BTreeMap<String, String>) -> String {
         let Self { name, namespace } = self;
-        let line =
-            |(file, text): (&String, &String)| format!("  {file}: \"{}\"\n", STANDARD.encode(text));
-        let data: String = files.iter().map(line).collect();
+        let mut data = String::new();
+        for (file, text) in files {
+            data += &format!("  {file}: \"{}\"\n", STANDARD.encode(text));
+        }
         format!(
             "# The private keys of all seats. `quorate identity` rewrites this file.\n\
              apiVersion: v1\nkind: Secret\n\

@@ -37,16 +37,29 @@ pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
         Ok(ip) => format!("[{ip}]"),
         Err(_) => text.to_owned(),
     };
+    // Any port will do: only the host is checked.
     match format!("{host}:1").parse::<HostPort>() {
         Ok(address) if !address.is_unspecified() => Ok(Host(host)),
         _ => Err("expected the address of a host without a port, such as 10.0.0.1".to_owned()),
     }
 }
 
-/// Returns the configuration file of a node that has its identity in the same folder. `members`
-/// continues the table `[cluster]`. `place` is the key `id` or `seat` with its value.
-pub(crate) fn node_config(host: &Host, cluster: &str, place: (&str, u64), members: &str) -> String {
-    let ((key, number), any) = (place, host.any_address());
+/// The number by which a configuration identifies its node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum NodeNumber {
+    Id(u64),
+    /// The cluster chooses the id.
+    Seat(u64),
+}
+
+/// Returns the configuration file of a node that has its identity in the same directory. `members` is TOML that
+/// continues the table `[cluster]`, and says how the node finds the others.
+pub(crate) fn node_config(host: &Host, cluster: &str, number: NodeNumber, members: &str) -> String {
+    let number_line = match number {
+        NodeNumber::Id(id) => format!("id = {id}"),
+        NodeNumber::Seat(seat) => format!("seat = {seat}"),
+    };
+    let any = host.any_address();
     let [client, raft, admin] =
         [CLIENT_PORT, RAFT_PORT, ADMIN_PORT].map(|port| host.with_port(port));
     let cluster = toml::Value::from(cluster);
@@ -54,7 +67,7 @@ pub(crate) fn node_config(host: &Host, cluster: &str, place: (&str, u64), member
         r#"# `quorate config default` prints all keys with their defaults.
 
 [node]
-{key} = {number}
+{number_line}
 
 [security]
 # The directory with the identity of this node, relative to this file.

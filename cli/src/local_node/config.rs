@@ -21,14 +21,17 @@ pub(crate) struct ConfigSourceArgs {
 /// Reads and checks the configuration: the file, then the environment, then the flags.
 pub(crate) fn read_config(source: &ConfigSourceArgs, join: Option<&JoinToken>) -> Result<Loaded> {
     let mut overrides = environment(std::env::vars_os())?;
-    let insecure = source.insecure.then(|| ("listen.insecure", "true".to_owned(), "--insecure"));
-    let join = join.map(|token| ("cluster.join", token.to_string(), "--join"));
-    overrides.extend(insecure.into_iter().chain(join).map(|(key, value, flag)| Override {
-        key: key.to_owned(),
-        value,
-        origin: Origin::Flag(flag.to_owned()),
-    }));
+    if source.insecure {
+        overrides.push(flag_override("--insecure", "listen.insecure", "true".to_owned()));
+    }
+    if let Some(token) = join {
+        overrides.push(flag_override("--join", "cluster.join", token.to_string()));
+    }
     Ok(load(&Layers { file: source.config.clone(), overrides })?)
+}
+
+fn flag_override(flag: &str, key: &str, value: String) -> Override {
+    Override { key: key.to_owned(), value, origin: Origin::Flag(flag.to_owned()) }
 }
 
 pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {

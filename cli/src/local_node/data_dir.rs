@@ -6,8 +6,7 @@ use std::path::Path;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::log;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 
 /// Printed when a new cluster has begun on a stopped node.
 pub(crate) const NEXT_STEPS: &str = "start this node, and then add others: `quorate cluster token` shows how. Seats need `quorate cluster seat open`";

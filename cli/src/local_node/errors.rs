@@ -7,8 +7,7 @@ use quorate_gateway::genesis::UNREADABLE;
 use quorate_node::StartError;
 use quorate_runtime::error_chain::ErrorChain;
 
-use crate::error::{CliError, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Slug};
 use crate::module_file::admission;
 
 /// Advice if the engine for modules cannot start.
@@ -59,7 +58,9 @@ pub(crate) fn node_error(fault: &Fault, data_dir: Option<&Path>) -> CliError {
     let Some(data_dir) = data_dir else {
         return error;
     };
-    let (directory, index, position) = (data_dir.display(), poison.index, poison.position);
+    let directory = data_dir.display();
+    let index = poison.index;
+    let position = poison.position;
     let command = format!("quorate repair skip --data-dir {directory} {index} {position}");
     tracing::error!(command, "this node panics at an operation, and would panic there again");
     error.hint(format!(

@@ -15,9 +15,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `nodes` to its end, in a runtime whose threads can also run queries.
 pub(crate) fn run_nodes<T>(nodes: impl Future<Output = Result<T>>) -> Result<T> {
-    // Half of the processors are enough, because the log and the module have threads of their own. With
-    // more threads, a single command costs more processor time.
-    let threads = available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+    // Half of the CPUs are enough, because the log and the module have threads of their own. With
+    // more threads, a single command costs more CPU time.
+    let threads = available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_stack_size(quorate_node::THREAD_STACK_BYTES)

@@ -1,4 +1,4 @@
-//! Checks a module on this computer, as a node does before it activates the module: admission,
+//! Checks a module on this machine, as a node does before it activates the module: admission,
 //! compilation, and `quorate_init` with empty data. The limits are those of a new cluster.
 
 use std::fmt::Display;
@@ -12,12 +12,15 @@ use quorate_engine::{Config, Engine};
 use quorate_sim::{Builder, Checks, Sim, StartError};
 use serde::Serialize;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
+use crate::library::quickjs_version;
 use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
-use crate::typescript::quickjs_version;
+
+/// wasm-bindgen has this in the names of its imports and exports. A rejection quotes the name that breaks a rule, and
+/// has no separate field for it.
+const WASM_BINDGEN_SYMBOL: &str = "__wbindgen";
 
 /// A module that a node would activate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,10 +54,10 @@ pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
 
 /// Checks only the rules of admission, which needs no compilation.
 pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<()> {
-    let verdict = engine.check(code, &ModuleLimits::default());
-    verdict
-        .map(drop)
-        .map_err(|why| rejected(why.code, format!("{}: {}", file.display(), why.detail)))
+    match engine.check(code, &ModuleLimits::default()) {
+        Ok(_) => Ok(()),
+        Err(why) => Err(rejected(why.code, format!("{}: {}", file.display(), why.detail))),
+    }
 }
 
 /// Checks the module `code`. Error messages contain the name of its file.
@@ -99,7 +102,7 @@ pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
 /// Returns the error for a module that breaks the admission rule `code`.
 pub(crate) fn rejected(code: &str, text: impl Display) -> CliError {
     let text = format!("{text} ({code})");
-    let hint = if text.contains("__wbindgen") {
+    let hint = if text.contains(WASM_BINDGEN_SYMBOL) {
         "a dependency needs a browser, perhaps for time or random numbers, which the module's\n\
          context has too. `cargo tree -i wasm-bindgen --target wasm32-unknown-unknown` finds it"
     } else {

@@ -10,8 +10,7 @@ use quorate_engine::Engine;
 use quorate_schema::Schema;
 
 use super::admission::rejected;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 
 /// Kind of payload for which a module with the feature `schema` returns its schema
 /// (`guest-sdk/src/entry.rs`).

@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::io::Write as _;
 
 use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::records::{ActiveModule, Migration, MigrationDirection, MigrationPhase};

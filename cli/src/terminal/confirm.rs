@@ -2,8 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal as _, Write as _};
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 
 /// Asks the user to confirm an action, unless `--yes` was given. `action` is a clause, such as

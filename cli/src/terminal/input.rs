@@ -21,7 +21,7 @@ pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads like [`read_file`], a text as any editor saves it. Refuses bytes that are not UTF-8.
+/// Like [`read_file`], for a text file from any editor. Refuses bytes that are not UTF-8.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     decode(path, &read_file(path, bytes_max)?)
 }

@@ -1,37 +1,53 @@
 //! Formats a log line, panic or trap of a module.
 
 use quorate_admin_api::{LineKind, ModuleLine};
+use quorate_operator::escape::one_line;
 
-use crate::terminal::escape::one_line;
+/// Stands for a field that the node has not sent.
+const UNKNOWN: &str = "?";
+/// A backtrace of the admin API lists a function without a name as `function 17`. That released format has no
+/// separate field which says so.
+const UNNAMED_FUNCTION: &str = "function ";
 
 pub(crate) fn format_line(line: &ModuleLine) -> String {
-    let known = |field: &Option<String>| field.clone().unwrap_or_else(|| "?".to_owned());
     let text = one_line(&line.text);
     match line.kind {
-        LineKind::Log => {
-            format!("{}: {text}", known(&line.level.as_ref().map(ToString::to_string)))
-        }
+        LineKind::Log => match &line.level {
+            Some(level) => format!("{level}: {text}"),
+            None => format!("{UNKNOWN}: {text}"),
+        },
         LineKind::Dropped => format!("{text} lines dropped, because the module logs too much"),
         LineKind::Panic => {
-            let (file, number) = (known(&line.file), line.line.unwrap_or(0));
+            let file = line.file.as_deref().unwrap_or(UNKNOWN);
+            let number = line.line.unwrap_or(0);
             format!("panicked at {file}:{number}: {text}{}", format_operation(line))
         }
         LineKind::Trap | LineKind::Unknown(_) => {
-            // Numbers without any name, as in QuickJS, tell an author nothing.
-            let has_names = line.backtrace.iter().any(|it| !it.starts_with("function "));
-            let functions = line.backtrace.iter().filter(|_| has_names);
-            let functions = functions.map(|function| format!("\n    {function}"));
-            let functions: String = functions.collect();
-            let export = known(&line.export);
-            format!("trapped in {export}: {text}{}{functions}", format_operation(line))
+            let export = line.export.as_deref().unwrap_or(UNKNOWN);
+            let operation = format_operation(line);
+            let backtrace = format_backtrace(&line.backtrace);
+            format!("trapped in {export}: {text}{operation}{backtrace}")
         }
     }
 }
 
-/// Formats the log entry of the operation, and its fuel.
+/// Formats the log entry of the operation and its fuel, in parentheses. Empty if neither is known.
 fn format_operation(line: &ModuleLine) -> String {
-    let entry = line.entry.as_ref().map(|entry| format!("entry {entry}"));
-    let fuel = line.fuel.zip(line.fuel_max).map(|(used, max)| format!("{used} of {max} fuel"));
-    let details: Vec<String> = entry.into_iter().chain(fuel).collect();
+    let mut details = Vec::new();
+    if let Some(entry) = &line.entry {
+        details.push(format!("entry {entry}"));
+    }
+    if let (Some(used), Some(max)) = (line.fuel, line.fuel_max) {
+        details.push(format!("{used} of {max} fuel"));
+    }
     if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) }
+}
+
+/// Formats one indented line for each function. Empty if no function has a name, as in QuickJS, because the
+/// numbers alone tell an author nothing.
+fn format_backtrace(functions: &[String]) -> String {
+    if functions.iter().all(|function| function.starts_with(UNNAMED_FUNCTION)) {
+        return String::new();
+    }
+    format!("\n    {}", functions.join("\n    "))
 }

@@ -6,10 +6,9 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-use super::escape::escape_controls;
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::options::{Format, GlobalArgs};
+use quorate_operator::escape::escape_controls;
 
 /// Writes `text` and a line end to standard output. If nobody reads the output any more, the
 /// returned error ends the command without a message.
@@ -42,6 +41,30 @@ pub(crate) fn print_result<T: Serialize>(
         Format::Json => print_json(value)?,
     }
     Ok(Exit::OK)
+}
+
+/// Writes the result of each partition of a service. `text` gets its number and its result.
+pub(crate) fn print_partitions<T: Serialize>(
+    results: &[T],
+    text: impl Fn(u32, &T) -> String,
+    options: &GlobalArgs,
+) -> Result {
+    #[derive(Serialize)]
+    struct Output<'a, T> {
+        partitions: Vec<Row<'a, T>>,
+    }
+    #[derive(Serialize)]
+    struct Row<'a, T> {
+        partition: u32,
+        #[serde(flatten)]
+        result: &'a T,
+    }
+    let rows = (1..).zip(results).map(|(partition, result)| Row { partition, result });
+    let text = |output: &Output<'_, T>| {
+        let lines = output.partitions.iter().map(|row| text(row.partition, row.result));
+        lines.collect::<Vec<_>>().join("\n")
+    };
+    print_result(&Output { partitions: rows.collect() }, text, options)
 }
 
 /// Returns the first digits of a hash, which are enough for people.

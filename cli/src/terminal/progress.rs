@@ -3,29 +3,40 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressStyle;
+use quorate_operator::Progress;
 
 use crate::options::{Format, GlobalArgs};
 
 const TICK: Duration = Duration::from_millis(200);
 
 /// Shows nothing if standard error is not a terminal, or if the output is JSON.
-pub(crate) struct Progress {
-    bar: ProgressBar,
+#[derive(Debug)]
+pub(crate) struct ProgressBar {
+    bar: indicatif::ProgressBar,
 }
 
-impl Progress {
+impl ProgressBar {
     pub(crate) fn new(options: &GlobalArgs) -> Self {
         let is_shown = std::io::stderr().is_terminal() && options.output == Format::Text;
-        Self { bar: if is_shown { ProgressBar::no_length() } else { ProgressBar::hidden() } }
+        if !is_shown {
+            return Self { bar: indicatif::ProgressBar::hidden() };
+        }
+        Self { bar: indicatif::ProgressBar::no_length() }
     }
 
-    pub(crate) fn is_shown(&self) -> bool {
+    /// Hides the bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+}
+
+impl Progress for ProgressBar {
+    fn is_shown(&self) -> bool {
         !self.bar.is_hidden()
     }
 
-    /// Begins a task of `length` steps. 0 means that the length is unknown.
-    pub(crate) fn begin(&self, length: u64, task: &'static str) {
+    fn begin(&self, length: u64, task: &'static str) {
         let template = match length {
             0 => "{spinner} {wide_msg}",
             _ => "{spinner} {msg} [{bar:30}] {pos}/{len}",
@@ -40,21 +51,16 @@ impl Progress {
         }
     }
 
-    pub(crate) fn set_position(&self, position: u64) {
+    fn set_position(&self, position: u64) {
         self.bar.set_position(position);
     }
 
-    pub(crate) fn set_message(&self, message: String) {
+    fn set_message(&self, message: String) {
         self.bar.set_message(message);
     }
 
-    /// Hides the bar while `print` writes to the terminal.
-    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
-        self.bar.suspend(print)
-    }
-
     /// Removes the bar from the terminal.
-    pub(crate) fn end(&self) {
+    fn end(&self) {
         self.bar.finish_and_clear();
     }
 }

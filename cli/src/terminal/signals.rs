@@ -5,8 +5,7 @@ use std::future::pending;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 
 /// Receives the signals. While this exists, they do not end the process.
 pub(crate) struct Signals {

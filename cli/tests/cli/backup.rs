@@ -1,4 +1,8 @@
-//! `quorate backup`, with clusters of `quorate dev`, and with the archive of a release.
+//! Tests the commands of `quorate backup`, with archives in directories.
+//!
+//! Some tests copy a running cluster, mostly one node of `quorate dev`. The others read an archive that a release
+//! has written. Both usually have the module tally, which counts names: `call --hex 61` counts the name `a`, under
+//! the key `aa`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -17,13 +21,16 @@ use serde_json::{Value, json};
 use crate::dev::{Dev, start, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-/// Has the module tally: sessions, a migration to its second version, and two snapshots.
+/// The archive of a release. It has the module tally, sessions, a migration to the second version, and two
+/// snapshots.
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/releases/archive-1");
+const SECONDS_PER_DAY: f64 = 86_400.0;
 
 fn quorate(arguments: &[&str]) -> Output {
     Command::new(QUORATE).args(arguments).output().unwrap()
 }
 
+/// Parses each line of standard output as JSON.
 fn lines(output: &Output) -> Vec<Value> {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -37,6 +44,7 @@ fn backup(archive: &str, arguments: &[&str]) -> Vec<Value> {
     lines(&output)
 }
 
+/// Checks the exit code, and a part of standard error.
 #[track_caller]
 fn assert_fails(output: &Output, code: i32, text: &str) {
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -46,6 +54,7 @@ fn assert_fails(output: &Output, code: i32, text: &str) {
 /// A running `quorate backup run`. It is killed if the test fails.
 struct Run {
     child: Process,
+    /// The address at which the process serves its metrics.
     metrics: String,
 }
 
@@ -56,6 +65,8 @@ impl Run {
         Self::spawn(run, endpoint)
     }
 
+    /// Starts a command line of `backup run`, after adding the endpoint, a short interval and an address for
+    /// metrics.
     fn spawn(mut run: Command, endpoint: &str) -> Self {
         let metrics = format!("127.0.0.1:{}", free_ports());
         run.args(["--interval", "100ms"]);
@@ -63,14 +74,17 @@ impl Run {
         Self { child: Process::spawn(&mut run), metrics }
     }
 
+    /// Returns the metric `quorate_backup_NAME`, or `None` if the process does not serve it yet.
     fn metric(&self, name: &str) -> Option<f64> {
-        let (mut stream, mut text) = (TcpStream::connect(&self.metrics).ok()?, String::new());
+        let mut stream = TcpStream::connect(&self.metrics).ok()?;
+        let mut text = String::new();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").ok()?;
         stream.read_to_string(&mut text).ok()?;
         let start = format!("quorate_backup_{name} ");
         text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
+    /// Waits until a metric has reached `value`. With `last_index` and 1, this waits for the first snapshot.
     fn wait_until_at_least(&self, name: &str, value: f64) {
         let deadline = Instant::now() + DEADLINE;
         while self.metric(name).is_none_or(|found| found < value) {
@@ -98,18 +112,22 @@ fn history_of_dev_has_a_command_at_once() {
 #[test]
 #[ignore = "soak"]
 fn dev_shows_who_deleted_a_key_and_the_data_before() {
-    let (dev, folder) = (start(1), tempfile::tempdir().unwrap());
+    let dev = start(1);
+    let folder = tempfile::tempdir().unwrap();
     dev.json(&["call", "set", "key=color", "value=red"]);
     dev.json(&["call", "set", "key=other", "value=x"]);
     let deleted = dev.json(&["call", "delete", "key=color"]);
 
+    // The history of the key has both of its changes, with their commands.
     let changes = lines(&dev.run(&["backup", "history", "values", "color", "-o", "json"]));
     let [set, delete] = &*changes else { panic!("{changes:?}") };
     assert_eq!(set["command"], r#"{"set":{"key":"color","value":"red"}}"#);
     assert_eq!((&delete["index"], &delete["value"]), (&deleted["commit-index"], &Value::Null));
 
+    // A snapshot from just before the deletion still has the value.
     let file = folder.path().join("before.snapshot");
-    let (file, entry) = (file.to_str().unwrap(), delete["index"].as_str().unwrap());
+    let file = file.to_str().unwrap();
+    let entry = delete["index"].as_str().unwrap();
     assert_eq!(dev.json(&["backup", "extract", "--before", entry, file])["hash-checked"], true);
     assert_eq!(
         dev.json(&["data", "get", "values", "color", "--snapshot", file])["value"],
@@ -123,6 +141,8 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     let dev = start_tally(folder.path());
     let archive = folder.path().join("new/archive");
     let archive = archive.to_str().unwrap();
+
+    // The process follows the log, ends cleanly, and leaves an archive that only its owner can read.
     let mut run = Run::start(&dev.endpoint, archive);
     run.wait_until_at_least("last_index", 1.0);
     let set = dev.json(&["call", "--hex", "61"]);
@@ -133,6 +153,7 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     assert_eq!(fs::metadata(archive).unwrap().permissions().mode() & 0o777, 0o700);
     let cluster = backup(archive, &["list"])[0]["spans"][0]["cluster-id"].clone();
 
+    // Add an older cluster to the archive. `verify` chooses the newest one, unless `--cluster` names the other.
     let mut copy = Command::new("cp");
     assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
     let verified = backup(archive, &["verify", "--all", "--max-age", "1h"]).remove(0);
@@ -145,7 +166,8 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
 #[test]
 fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let folder = tempfile::tempdir().unwrap();
-    let (dev, key) = (start_tally(folder.path()), age::pq::Identity::generate());
+    let dev = start_tally(folder.path());
+    let key = age::pq::Identity::generate();
     fs::write(folder.path().join("key"), key.to_string().expose_secret()).unwrap();
     let at_home = |arguments: &[&str]| {
         let mut command = Command::new(QUORATE);
@@ -153,15 +175,18 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
         command.env("QUORATE_ARCHIVE", "~/archive").env("QUORATE_NODE__DATA_DIR", "restored");
         command
     };
+
+    // Copy two commands. The CLI itself must expand the `~` in the variable.
     let public = key.to_public().to_string();
     let run = Run::spawn(at_home(&["run", "--encrypt-to", &public]), &dev.endpoint);
     run.wait_until_at_least("last_index", 1.0);
     let index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
     let later = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
     run.wait_until_at_least("last_index", later.as_str().unwrap().parse().unwrap());
-    assert_eq!(run.metric("keep_seconds"), Some(30.0 * 86_400.0));
+    assert_eq!(run.metric("keep_seconds"), Some(30.0 * SECONDS_PER_DAY));
     assert!(folder.path().join("archive/record").exists() && !folder.path().join("~").exists());
 
+    // A check without a replay needs no key. Its report appears in the cluster's status.
     let output = |arguments: &[&str]| at_home(arguments).args(["-o", "json"]).output().unwrap();
     assert!(output(&["verify", "--no-replay", "--endpoints", &dev.endpoint]).status.success());
     let deadline = Instant::now() + DEADLINE;
@@ -170,6 +195,8 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
         assert!(Instant::now() < deadline, "the nodes lack a report: {}", reports());
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
+
+    // With the key, a restore to the time of the first command ends at its entry. It never overwrites data.
     assert_fails(&output(&["restore"]), 2, "is encrypted");
     let time = lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
@@ -187,6 +214,7 @@ async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
         let added = cluster.quorate(&["call", "add", amount, "--timeout", "90s", "-o", "json"]);
         lines(&added.unwrap()).remove(0)
     };
+
     let cluster = Cluster::start_with(settings.clone()).await.unwrap();
     // The first command is in the snapshot of the archive, and the second one in its log.
     add(&cluster, "5");
@@ -197,6 +225,7 @@ async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
     drop(run);
     drop(cluster);
 
+    // The restored counter has both commands.
     let mut restore = Command::new(QUORATE);
     restore.args(["backup", "restore", "--from", archive]);
     succeed(restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node-1")));
@@ -208,13 +237,15 @@ async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
 #[test]
 fn default_of_keep_leaves_a_recorded_retention() {
     let folder = tempfile::tempdir().unwrap();
-    let (dev, archive) = (start_tally(folder.path()), folder.path().join("archive"));
+    let dev = start_tally(folder.path());
+    let archive = folder.path().join("archive");
+    // The second run has no `--keep`, and must keep the retention of the first.
     for (options, days) in [(&["--keep", "2d"][..], 2.0), (&[], 2.0), (&["--keep", "90d"], 90.0)] {
         let mut run = Command::new(QUORATE);
         run.args(["backup", "run", "--to"]).arg(&archive).args(options);
         let run = Run::spawn(run, &dev.endpoint);
         run.wait_until_at_least("last_index", 1.0);
-        assert_eq!(run.metric("keep_seconds"), Some(days * 86_400.0));
+        assert_eq!(run.metric("keep_seconds"), Some(days * SECONDS_PER_DAY));
     }
 }
 
@@ -222,17 +253,16 @@ fn default_of_keep_leaves_a_recorded_retention() {
 fn gap_fails_verify_until_it_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let archive = folder.path().to_str().unwrap();
-    assert!(
-        Command::new("cp")
-            .args(["-r", &format!("{RELEASED}/."), archive])
-            .status()
-            .unwrap()
-            .success()
-    );
+
+    // Copy the archive of the release, and delete one segment of its log.
+    let mut copy = Command::new("cp");
+    assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
     fs::create_dir(folder.path().join("incoming")).unwrap();
     let log = folder.path().join("2a0e81d355c34d6fc61a9ac021887333/log");
     fs::remove_file(log.join("00000000000000000011-00000000000000000013-1798290568015399"))
         .unwrap();
+
+    // `verify` fails until the operator has accepted the gap. The gap is still listed afterwards.
     assert_fails(&quorate(&["backup", "verify", "--from", archive]), 1, "entries 11 to 13");
     assert_fails(&quorate(&["backup", "accept", "--from", archive]), 2, "must be confirmed");
     assert_eq!(backup(archive, &["accept", "--yes"])[0]["accepted"], 1);
@@ -257,6 +287,7 @@ fn archive_of_a_release_is_verified_searched_and_restored() {
     let causes: Vec<_> = changes.iter().map(|change| &change["cause"]).collect();
     assert_eq!(json!(causes), json!(["command", "command", "deployment"]));
 
+    // The replay must give the same data as in the release, and `snapshot restore` must accept the result.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("snapshot");
     let file = file.to_str().unwrap();
@@ -284,7 +315,9 @@ fn compare_fails_if_an_answer_differs() {
             "json",
         ])
     };
-    // The first version answered with another number.
+
+    // A response starts with the module's version, so those of the first version differ. The last line is a
+    // summary.
     let output = compare(&module, "1000y");
     assert_fails(&output, 6, "module-answers-differ");
     let lines = lines(&output);
@@ -293,6 +326,8 @@ fn compare_fails_if_an_answer_differs() {
         (&json!("010100000000000000"), &json!("020100000000000000"))
     );
     assert_eq!(lines.last().unwrap()["differing"], lines.len() - 1);
+
+    // An empty period and a file that is not a module are errors too.
     assert_fails(&compare(&module, "9999-01-01T00:00:00Z"), 1, "no commands");
     assert_fails(&compare(Path::new("Cargo.toml"), "1000y"), 6, "module-rejected");
 }
@@ -301,14 +336,15 @@ fn compare_fails_if_an_answer_differs() {
 fn mistakes_are_refused_with_their_cause() {
     let folder = tempfile::tempdir().unwrap();
     let empty = folder.path().to_str().unwrap();
-    let (absent, file) = (format!("{empty}/absent"), format!("{empty}/snapshot"));
+    let absent = format!("{empty}/absent");
+    let file = format!("{empty}/snapshot");
     for (arguments, code, text) in [
         (&["list", "--from", &absent][..], 1, "archive-unreachable"),
         (&["verify", "--from", empty], 1, "has no backup"),
         (&["list", "--from", "gs://bucket"], 2, "an archive is a directory"),
         (&["list", "--from", RELEASED, "--cluster", "xyz"], 2, "no cluster xyz"),
         (&["run", "--to", empty, "--keep", "1m"], 2, "at least 1h"),
-        (&["run", "--to", empty, "--encrypt-to", "age1x"], 2, "a public key"),
+        (&["run", "--to", empty, "--encrypt-to", "age1x"], 2, "the public key is damaged"),
         (&["run", "--to", "~nobody/archive"], 2, "home directory"),
         (&["verify", "--from", RELEASED, "--key", "Cargo.toml"], 2, "not a private key"),
         (&["extract", "--from", RELEASED, "--entry", "9999", &file], 1, "lacks the state at entry"),
@@ -317,5 +353,6 @@ fn mistakes_are_refused_with_their_cause() {
     ] {
         assert_fails(&quorate(&[&["backup"], arguments].concat()), code, text);
     }
+    // No refused command has left a file.
     assert_eq!(fs::read_dir(empty).unwrap().count(), 0);
 }

@@ -1,4 +1,6 @@
-//! Uses a cluster of `quorate dev` from the command line.
+//! Starts clusters with `quorate dev`, and uses them from the command line.
+//!
+//! The other tests of the CLI also start their clusters with [`start`] and [`Dev`].
 
 use std::io::{BufReader, Lines, Write as _};
 use std::net::TcpListener;
@@ -10,25 +12,32 @@ use quorate_tests::{Process, free_ports, succeed};
 use rustix::process::Signal;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+/// `quorate dev` serves HTTP this far above its client port.
+const HTTP_PORT_OFFSET: u16 = 50;
 
 /// A running `quorate dev`. It is killed if the test fails.
 pub(crate) struct Dev {
     child: Process,
     /// The output before `ready`.
     pub(crate) lines: Vec<String>,
+    /// The output after `ready`.
     output: Lines<BufReader<ChildStdout>>,
+    /// The client port of the first node. The other nodes have the following ports.
     pub(crate) port: u16,
     pub(crate) endpoint: String,
 }
 
+/// Starts a cluster with the module `kv`, and waits until it is ready.
 pub(crate) fn start(nodes: u16) -> Dev {
     start_with(Command::new(QUORATE), nodes, &[])
 }
 
+/// Like [`start`], with flags for `dev`. `quorate` runs the CLI, and may set its environment.
 pub(crate) fn start_with(quorate: Command, nodes: u16, flags: &[&str]) -> Dev {
     start_at(quorate, nodes, free_ports(), flags)
 }
 
+/// Like [`start_with`], at a given client port.
 pub(crate) fn start_at(mut quorate: Command, nodes: u16, port: u16, flags: &[&str]) -> Dev {
     quorate.args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()]);
     let (child, mut output) = Process::with_output(quorate.args(flags).stdin(Stdio::piped()));
@@ -37,12 +46,14 @@ pub(crate) fn start_at(mut quorate: Command, nodes: u16, port: u16, flags: &[&st
 }
 
 impl Dev {
+    /// Runs a command of the CLI against this cluster.
     pub(crate) fn run(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(QUORATE);
         command.args(arguments).args(["--endpoints", &self.endpoint, "--timeout", "30s"]);
         command.output().unwrap()
     }
 
+    /// Runs a command that must succeed, and returns its JSON output.
     #[track_caller]
     pub(crate) fn json(&self, arguments: &[&str]) -> serde_json::Value {
         let output = self.run(&[arguments, &["-o", "json"]].concat());
@@ -51,7 +62,7 @@ impl Dev {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// Types lines, and returns the next line of the output.
+    /// Types lines such as `stop 1` into standard input, and returns the next line of the output.
     fn order(&mut self, lines: &str) -> String {
         writeln!(self.child.stdin.as_ref().unwrap(), "{lines}").unwrap();
         self.output.next().unwrap().unwrap()
@@ -59,7 +70,7 @@ impl Dev {
 
     /// Sends a request to the printed HTTP address, and returns the body of the response.
     fn post(&self, path: &str, body: &str) -> String {
-        let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + 50);
+        let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + HTTP_PORT_OFFSET);
         succeed(Command::new("curl").args(["-sS", &url, "-d", body])).trim().to_owned()
     }
 
@@ -75,6 +86,7 @@ impl Dev {
     }
 }
 
+/// Checks that `quorate stream` prints the key `a`, which must be "1", and then its change.
 fn check_stream(dev: &Dev) {
     let watch = ["stream", "watch", "key=a", "--endpoints", &dev.endpoint, "--timeout", "30s"];
     let (mut stream, mut lines) = Process::with_output(Command::new(QUORATE).args(watch));
@@ -85,6 +97,7 @@ fn check_stream(dev: &Dev) {
     assert_eq!(stream.wait().unwrap().code(), Some(130));
 }
 
+/// Checks that shell completion offers the fields of the cluster's module, and nothing without a cluster.
 fn check_completion(dev: &Dev) {
     let complete = |words: &[&str]| {
         let mut shell = Command::new(QUORATE);
@@ -118,6 +131,7 @@ fn cluster_works_from_the_command_line() {
     assert_eq!(dev.lines.len(), 4, "{:?}", dev.lines);
     assert_eq!(dev.lines[1], format!("client {}", dev.endpoint));
 
+    // A query sees the effect of a command.
     let set = dev.json(&["call", r#"{"set":{"key":"a","value":"1"}}"#]);
     assert_eq!(set["outcome"], "applied");
     assert!(set["commit-index"].as_str().unwrap().parse::<u64>().unwrap() > 0);
@@ -125,11 +139,13 @@ fn cluster_works_from_the_command_line() {
     assert_eq!(get["response"], serde_json::json!({ "value": "1" }));
     assert!(get["applied-index"].is_string());
 
+    // All three nodes are healthy, and have the same data.
     let status = dev.json(&["cluster", "status"]);
     assert_eq!((&status["healthy"], status["nodes"].as_array().unwrap().len()), (&true.into(), 3));
     let hash = dev.json(&["cluster", "hash"]);
     assert_eq!(hash["equal"], true);
 
+    // An unknown command is a usage error. A key that is too long is an error of the module.
     let refused = dev.run(&["call", r#"{"frobnicate":1}"#]);
     assert_eq!(refused.status.code(), Some(2));
     let long = format!(r#"{{"get":{{"key":"{}"}}}}"#, "x".repeat(257));
@@ -152,21 +168,24 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     let mut dev = start_with(quorate, 3, &["--module", "counter"]);
     assert_eq!(dev.post("call/add", "1"), "1");
 
+    // Three wrong orders only print errors. The fourth stops node 1, and the other two nodes still serve.
     let said = dev.order("stop 4\nstart 1\nhalt\nstop 1");
     assert!(said.starts_with("stopped node 1; node ") && said.ends_with(" leads"), "{said}");
     let leader = said.split(' ').nth(4).unwrap();
     assert_eq!(dev.post("call/add", "2"), "3");
     let errors = std::fs::read_to_string(errors.path()).unwrap();
-    for cause in ["there is no node `4`", "node 1 runs already", "`halt` is not an order"] {
+    for cause in ["there is no node `4`", "node 1 is already running", "`halt` is not an order"] {
         assert!(errors.contains(cause), "{errors}");
     }
     assert!(!errors.contains("to stop or start a node"), "a pipe needs no hint: {errors}");
 
+    // With a second node stopped, there is no majority.
     let said = dev.order("stop leader");
     assert!(said.starts_with(&format!("stopped node {leader}; no node leads")), "{said}");
     let refusal = dev.post("query", "null");
     assert!(refusal.contains("no majority"), "{refusal}");
 
+    // Node 1 restores the majority, and no command is lost.
     assert!(dev.order("start 1").ends_with(" leads"));
     // The end of the input changes nothing.
     drop(dev.child.stdin.take());
@@ -174,6 +193,7 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     assert_eq!(dev.stop(Signal::INT), Some(0));
 }
 
+/// Checks that `quorate dev` removes its temporary data when it gets this signal.
 fn check_cleanup_after(signal: Signal) {
     let folder = tempfile::tempdir().unwrap();
     let entries = || std::fs::read_dir(folder.path()).unwrap().count();
@@ -200,6 +220,7 @@ fn closed_terminal_removes_the_temporary_folder() {
 #[test]
 fn module_and_fate_of_the_data_are_named() {
     let folder = tempfile::tempdir().unwrap();
+    // Starts and stops a cluster, and returns its standard error.
     let remarks = |flags: &[&str]| {
         let file = folder.path().join("stderr");
         let mut quorate = Command::new(QUORATE);
@@ -207,11 +228,15 @@ fn module_and_fate_of_the_data_are_named() {
         drop(start_with(quorate, 1, flags));
         std::fs::read_to_string(file).unwrap()
     };
+
+    // In a TypeScript project, `quorate dev` without flags runs `kv`, and suggests `--watch`.
     std::fs::write(folder.path().join("package.json"), "{}").unwrap();
     std::fs::write(folder.path().join("tsconfig.json"), r#"{"paths":{"quorate":[]}}"#).unwrap();
     let said = remarks(&[]);
     assert!(said.contains("data   temporary") && said.contains("module kv "), "{said}");
     assert!(said.contains("`quorate dev --watch`"), "{said}");
+
+    // With an explicit module, there is no such hint.
     let said = remarks(&["--module", "counter", "--data-dir", "data"]);
     assert!(said.contains("data   kept in data") && said.contains("module counter "), "{said}");
     assert!(!said.contains("--watch"), "{said}");
@@ -229,6 +254,7 @@ fn empty_variables_count_as_unset() {
 fn deploy_refuses_a_module_that_cannot_read_the_data() {
     let dev = start(1);
     let directory = tempfile::tempdir().unwrap();
+    // Deploys a version of tally that can decode only values of this size.
     let deploy = |value_bytes, flags: &[&str]| {
         let file = directory.path().join("tally.wasm");
         let module = Tally { value_bytes: Some(value_bytes), ..Tally::new(1, 1) };
@@ -236,16 +262,20 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
         dev.run(&[&["module", "deploy", file.to_str().unwrap()], flags].concat())
     };
     let active = || dev.json(&["module", "list"])["active"].clone();
+
+    // Store a value, which has 8 bytes.
     assert!(deploy(8, &[]).status.success());
     dev.json(&["call", "--hex", "61"]);
     let readable = active();
 
+    // A module that expects 16 bytes is refused, and the old one stays active.
     let refused = deploy(16, &[]);
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert!(errors.starts_with("error[module-data-unreadable]"), "{errors}");
     assert!(errors.contains("malformed state in \"counts\""), "{errors}");
     assert_eq!((refused.status.code(), active()), (Some(6), readable.clone()));
 
+    // The operator can skip the check.
     assert!(deploy(16, &["--skip-data-check"]).status.success());
     assert_ne!(active(), readable);
     // A dry run of the active module checks the present data.
@@ -253,6 +283,8 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     let errors = String::from_utf8(checked.stderr).unwrap();
     assert!(errors.contains("the data does not fit the active module"), "{errors}");
     assert_eq!(checked.status.code(), Some(6));
+
+    // A rollback repairs this. Neither a second rollback nor a deployment brings the bad module back.
     dev.json(&["module", "rollback"]);
     assert!(deploy(8, &["--dry-run"]).status.success());
     assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(1), "it would go forward");

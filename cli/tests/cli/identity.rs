@@ -1,4 +1,7 @@
-//! `quorate identity` makes the files that nodes, operators and clients need.
+//! Tests `quorate identity`, which generates the keys and files that nodes, operators and clients need.
+//!
+//! No cluster runs. Most tests start with the directory `prod`, which has the identities for two nodes. Some also
+//! test how `config check` and `snapshot restore` report bad files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +23,7 @@ fn quorate(folder: &Path, arguments: &str) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Makes the keys of a cluster with two nodes.
+/// Generates the keys of a cluster with two nodes, in `prod` below the returned directory.
 fn new_cluster() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     quorate(folder.path(), "identity new prod --node 10.0.0.1 --node fd00::2").unwrap();
@@ -60,6 +63,8 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     run("identity new seats --node 10.0.0.1 --node db.example --seats 3").unwrap();
     run("identity seat seats 4 --host 10.0.0.4").unwrap();
     run("identity renew seats").unwrap();
+
+    // After the renewal, the configuration of a seat is still valid. Unlike a node's, it waits for `cluster form`.
     let check = |seat| run(&format!("config check --config seats/seat-{seat}/quorate.toml"));
     assert_eq!(check(2).unwrap(), "ok: seat 2\n");
     let files = files(folder.path());
@@ -67,9 +72,12 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     assert!(!files["prod/node-1/quorate.toml"].contains("form = false"));
     assert!(files.contains_key("seats/seat-3/tls.key"));
 
+    // A certificate fits only its own seat.
     let config = folder.path().join("seats/seat-4/quorate.toml");
     fs::write(config, &files["seats/seat-1/quorate.toml"]).unwrap();
     assert!(check(4).unwrap_err().contains("this is seat 1, but the certificate is for"));
+
+    // More nodes than seats are refused before any file is written.
     let error = run("identity new few --node a --node b --seats 1").unwrap_err();
     assert!(error.contains("--node b would have seat 2"), "{error}");
     assert!(!folder.path().join("few").exists());
@@ -166,8 +174,9 @@ fn nodes_can_have_the_ids_of_an_existing_cluster() {
 
 #[test]
 fn config_check_finds_what_a_start_would_find() {
+    // Each case replaces `old` with `new` in a file of node 1.
     for (file, old, new, expected) in [
-        ("clients", "command,query", "write", "\"write\" is no right"),
+        ("clients", "command,query", "write", "\"write\" is not a right"),
         ("tls.key", "PRIVATE", "PUBLIC", "no private key"),
         ("quorate.toml", "identity = \".\"", "identity = \"../node-2\"", "this is node 1, but"),
         ("quorate.toml", "module = \"kv\"", "module = \"./no.wasm\"", "cannot be read"),
@@ -204,6 +213,8 @@ fn restore_names_what_it_got_instead_of_a_snapshot() {
         let error = quorate(folder.path(), &format!("snapshot restore {file} --config c"));
         assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
     }
+
+    // After a failed restore, the node refuses to start with empty data.
     let error = quorate(folder.path(), "serve --config c").unwrap_err();
     assert!(error.contains("restore` failed or was interrupted"), "{error}");
 }
@@ -214,6 +225,8 @@ fn expired_certificate_of_an_operator_is_named() {
     let prod = folder.path().join("prod");
     let key =
         |file| rcgen::KeyPair::from_pem(&fs::read_to_string(prod.join(file)).unwrap()).unwrap();
+
+    // Give the operator a certificate that expired in 2020.
     let mut authority = rcgen::CertificateParams::default();
     authority.distinguished_name.push(rcgen::DnType::CommonName, "Quorate cluster");
     let mut params = rcgen::CertificateParams::new(["admin.admin".to_owned()]).unwrap();
@@ -221,6 +234,8 @@ fn expired_certificate_of_an_operator_is_named() {
     let expired =
         params.signed_by(&key("admin/tls.key"), &rcgen::Issuer::new(authority, key("ca.key")));
     fs::write(prod.join("admin/tls.crt"), expired.unwrap().pem()).unwrap();
+
+    // The CLI reports this before it connects.
     let status = "cluster status --identity prod/admin --endpoints tcp://127.0.0.1:1";
     let error = quorate(folder.path(), status).unwrap_err();
     assert!(error.contains("the certificate prod/admin/tls.crt has expired"), "{error}");
@@ -228,6 +243,7 @@ fn expired_certificate_of_an_operator_is_named() {
 
 #[test]
 fn command_that_cannot_finish_changes_no_file() {
+    // Each case damages a file that the command needs: it replaces the text, or with `None` deletes the file.
     for (command, file, text) in [
         ("identity renew prod", "bob/tls.key", None),
         ("identity renew prod", "node-2/tls.crt", Some("no certificate".to_owned())),
@@ -238,8 +254,12 @@ fn command_that_cannot_finish_changes_no_file() {
     ] {
         let folder = new_cluster();
         quorate(folder.path(), "identity operator prod bob").unwrap();
-        let (prod, path) = (folder.path().join("prod"), folder.path().join("prod").join(file));
-        text.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        let prod = folder.path().join("prod");
+        let path = prod.join(file);
+        match text {
+            Some(text) => fs::write(&path, text).unwrap(),
+            None => fs::remove_file(&path).unwrap(),
+        }
         let before = files(&prod);
         let error = quorate(folder.path(), command).unwrap_err();
         assert!(error.contains(file), "{command}: {error}");

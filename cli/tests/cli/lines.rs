@@ -1,4 +1,8 @@
-//! Imports commands with `quorate call --lines` and `quorate dev --seed`.
+//! Imports a file of commands, one on each line, with `quorate call --lines` and `quorate dev --seed`.
+//!
+//! An import can be repeated, and applies each line only once. For this, it derives idempotency keys from the file,
+//! and records its progress in a *journal* below `XDG_STATE_HOME`. Most tests use one node with the module
+//! `counter`, whose value shows which lines were applied.
 
 use std::fs;
 use std::io::Write as _;
@@ -14,22 +18,45 @@ use crate::dev::{Dev, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// A counter, and a file of commands for it.
+/// The expected result of an import.
+#[derive(Clone, Copy)]
+struct Expected {
+    exit_code: i32,
+    /// A part of standard output or standard error.
+    message: &'static str,
+    /// The value of the counter afterwards.
+    counter: u64,
+}
+
+impl Expected {
+    fn success(message: &'static str, counter: u64) -> Self {
+        Self { exit_code: 0, message, counter }
+    }
+
+    fn bad_input(message: &'static str, counter: u64) -> Self {
+        Self { exit_code: 2, message, counter }
+    }
+}
+
+/// A cluster, and a directory for the file of commands and the journals.
 struct Import {
     dev: Dev,
     directory: TempDir,
 }
 
 impl Import {
+    /// Starts one node with the module `counter`.
     fn new() -> Self {
         let dev = start_with(Command::new(QUORATE), 1, &["--module", "counter"]);
         Self { dev, directory: TempDir::new().unwrap() }
     }
 
+    /// Returns the directory in which the CLI keeps its journals.
     fn journals(&self) -> PathBuf {
         self.directory.path().join("quorate")
     }
 
+    /// Writes `text` to the file of commands, and returns the command that imports it.
     fn command(&self, text: &str) -> Command {
         let file = self.directory.path().join("commands.jsonl");
         fs::write(&file, text).unwrap();
@@ -39,20 +66,23 @@ impl Import {
         command
     }
 
-    /// Checks the exit code, a part of the output, and the counter afterwards.
+    /// Imports `text`, and checks the result.
     #[track_caller]
-    fn check(&self, text: &str, flags: &[&str], (code, message, value): (i32, &str, u64)) {
+    fn check(&self, text: &str, flags: &[&str], expected: Expected) {
+        let Expected { exit_code, message, counter } = expected;
         let output = self.command(text).args(flags).output().unwrap();
         let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.code() == Some(code) && shown.contains(message), "{shown}");
-        assert_eq!(value_of(&self.dev), value);
+        assert!(output.status.code() == Some(exit_code) && shown.contains(message), "{shown}");
+        assert_eq!(value_of(&self.dev), counter);
     }
 }
 
+/// Returns the value of the counter.
 fn value_of(dev: &Dev) -> u64 {
     dev.json(&["query", "null"])["response"].as_u64().unwrap()
 }
 
+/// Returns a line with the command `add` for each number. A negative number makes its line invalid.
 fn adding(numbers: &[i64]) -> String {
     numbers.iter().map(|number| format!("{}\n", json!({ "add": number }))).collect()
 }
@@ -60,26 +90,43 @@ fn adding(numbers: &[i64]) -> String {
 #[test]
 fn each_line_is_applied_once_however_the_file_is_edited() {
     let import = Import::new();
-    import.check("{\"add\":1}\n{\"add\":", &[], (2, "line 2 of", 0));
-    import.check(&adding(&[1, 1]), &[], (0, "applied 2 commands", 2));
+
+    // If a line is not JSON, nothing is sent. The corrected file is applied.
+    import.check("{\"add\":1}\n{\"add\":", &[], Expected::bad_input("line 2 of", 0));
+    import.check(&adding(&[1, 1]), &[], Expected::success("applied 2 commands", 2));
+
     // The idempotency keys alone recognise the file, also after a Windows editor has saved it.
     fs::remove_dir_all(import.journals()).unwrap();
     let saved = format!("\u{feff}# Two\n\n{}", adding(&[1, 1])).replace('\n', "\r\n");
-    import.check(&saved, &[], (0, "applied 0 commands, and skipped 2", 2));
-    import.check(&adding(&[1, 1, 10, -1, 1000]), &[], (2, "stopped at line 4", 12));
-    import.check(&adding(&[1, 1, 10, 100, 1000]), &[], (0, "applied 2 commands", 1112));
-    import.check(&adding(&[1, 2, 10, 100, 1000]), &[], (2, "have changed", 1112));
-    import.check(&adding(&[1, 1, 10]), &[], (2, "have changed", 1112));
-    import.check(&adding(&[1, 1, 10]), &["--from-line", "2"], (0, "applied 2 commands", 1123));
+    import.check(&saved, &[], Expected::success("applied 0 commands, and skipped 2", 2));
+
+    // The import stops at an invalid command, and continues there after the correction.
+    import.check(&adding(&[1, 1, 10, -1, 1000]), &[], Expected::bad_input("stopped at line 4", 12));
+    import.check(
+        &adding(&[1, 1, 10, 100, 1000]),
+        &[],
+        Expected::success("applied 2 commands", 1112),
+    );
+
+    // Lines that were applied must be neither changed nor removed, unless `--from-line` says where to start.
+    import.check(&adding(&[1, 2, 10, 100, 1000]), &[], Expected::bad_input("have changed", 1112));
+    import.check(&adding(&[1, 1, 10]), &[], Expected::bad_input("have changed", 1112));
+    import.check(
+        &adding(&[1, 1, 10]),
+        &["--from-line", "2"],
+        Expected::success("applied 2 commands", 1123),
+    );
+
     // A restored cluster has the same activations, but finds the journal under another id.
     let journal = fs::read_dir(import.journals()).unwrap().next().unwrap().unwrap().path();
     fs::rename(&journal, journal.with_extension("other.json")).unwrap();
-    import.check(&adding(&[1, 1, 10]), &[], (2, "was restored", 1123));
+    import.check(&adding(&[1, 1, 10]), &[], Expected::bad_input("was restored", 1123));
 }
 
 #[test]
 fn longer_pipe_is_not_taken_for_a_finished_one() {
     let import = Import::new();
+    // Imports from standard input. Returns the exit code and the counter.
     let pipe = |numbers: &[i64], flags: &[&str]| {
         let mut call = Command::new(QUORATE);
         call.args(["call", "--endpoints", &import.dev.endpoint, "--lines", "-"]).args(flags);
@@ -88,9 +135,13 @@ fn longer_pipe_is_not_taken_for_a_finished_one() {
         call.stdin.take().unwrap().write_all(adding(numbers).as_bytes()).unwrap();
         (call.wait().unwrap().code().unwrap(), value_of(&import.dev))
     };
+
+    // As with a file, the import continues after a correction, and a repeat applies nothing.
     assert_eq!(pipe(&[1, -1], &[]), (2, 1));
     assert_eq!(pipe(&[1, 10], &[]), (0, 11));
     assert_eq!(pipe(&[1, 10], &[]), (0, 11));
+
+    // Longer input after a finished import may be a new import, so the user must say where to start.
     assert_eq!(pipe(&[1, 10, 100], &[]), (2, 11));
     assert_eq!(pipe(&[1, 10, 100], &["--from-line", "1"]), (0, 122));
 }
@@ -99,18 +150,25 @@ fn longer_pipe_is_not_taken_for_a_finished_one() {
 fn refused_line_can_be_corrected() {
     let import = Import { dev: crate::dev::start(1), directory: TempDir::new().unwrap() };
     let set = |key: &str| format!("{}\n", json!({ "set": { "key": key, "value": "1" } }));
+
+    // The module `kv` refuses the long key of line 1, so line 2 is not sent.
     let refused = import.command(&(set(&"k".repeat(300)) + &set("b"))).output().unwrap();
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert!(errors.starts_with("error[application-error]: stopped at line 1"), "{errors}");
     let value = || import.dev.json(&["query", "get", "key=b"])["response"]["value"].clone();
     assert_eq!(value(), Value::Null);
+
+    // With a shorter key, the import reaches line 2.
     assert!(import.command(&(set("a") + &set("b"))).output().unwrap().status.success());
     assert_eq!(value(), "1");
 }
 
 #[test]
 fn killed_import_continues() {
-    let (import, text) = (Import::new(), adding(&[1; 200]));
+    let import = Import::new();
+    let text = adding(&[1; 200]);
+
+    // Kill the import as soon as it has applied a line.
     let mut child = Process::spawn(import.command(&text).stdout(Stdio::null()));
     let deadline = Instant::now() + Duration::from_secs(60);
     while value_of(&import.dev) == 0 {
@@ -118,12 +176,16 @@ fn killed_import_continues() {
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    import.check(&text, &[], (0, "of an earlier run", 200));
+
+    // The second run applies exactly the remaining lines.
+    import.check(&text, &[], Expected::success("of an earlier run", 200));
 }
 
 #[test]
 fn seed_is_applied_only_to_new_data() {
-    let (directory, port) = (TempDir::new().unwrap(), quorate_tests::free_ports());
+    let directory = TempDir::new().unwrap();
+    let port = quorate_tests::free_ports();
+    // The second start finds the data of the first, and ignores its seed.
     for numbers in [[1, 1], [5, 5]] {
         fs::write(directory.path().join("seed.jsonl"), adding(&numbers)).unwrap();
         let mut quorate = Command::new(QUORATE);
@@ -135,5 +197,9 @@ fn seed_is_applied_only_to_new_data() {
 
 #[test]
 fn array_of_commands_is_named() {
-    Import::new().check(r#"[{"add":1},{"add":2}]"#, &[], (2, "begins a JSON array", 0));
+    Import::new().check(
+        r#"[{"add":1},{"add":2}]"#,
+        &[],
+        Expected::bad_input("begins a JSON array", 0),
+    );
 }

@@ -1,4 +1,9 @@
 //! Deploys to a service with two partitions, and routes calls with the CLI and the Rust client.
+//!
+//! Each partition is a cluster of `quorate dev` with one node. A deployment gives each cluster its *place*: the
+//! name of the service, the partition's number, and the number of partitions. Clients choose the partition by the
+//! key of a call. The module in `partitions.wat` answers every call with the number of commands that its partition
+//! has run, which shows where a call went.
 
 use std::fs;
 use std::process::Command;
@@ -15,17 +20,20 @@ use tempfile::TempDir;
 use crate::dev::{Dev, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-/// Keys of partition 1 and 2.
+/// A key of partition 1, and a key of partition 2.
 const KEYS: [&str; 2] = ["alice", "carol"];
 
-/// Returns a version of the module in `partitions.wat`. `key` is the field that `deposit` is routed by.
+/// Returns a version of the module in `partitions.wat`, with a schema and a manifest. `key` is the field that
+/// `deposit` is routed by.
 fn module(version: u32, state_version: u32, key: &str) -> Vec<u8> {
+    // Returns the schema of a command or query. `x-key` lists the fields of its partition key.
     let function = |name: &str, key: Value| {
         let fields = json!({ "account": { "type": "string" }, "memo": { "type": "string" } });
         let fields = json!({ "type": "object", "properties": fields, "required": ["account"] });
         json!({ "type": "object", "properties": { name: fields }, "required": [name], "x-key": key })
     };
     let mut commands = vec![function("deposit", json!([key]))];
+    // A worker reports on its job with these commands.
     commands.extend(["done", "failed", "renew"].map(|name| function(name, Value::Null)));
     let version = format!("{version}.0.0");
     let schema = json!({
@@ -34,23 +42,27 @@ fn module(version: u32, state_version: u32, key: &str) -> Vec<u8> {
         "query": { "oneOf": [function("balance", json!(["account"])), { "const": "total" }] },
         "messages": { "credit": true },
     });
+
     let manifest = json!({
         "name": "bank", "version": version, "abi": 1, "codec": "json",
         "state-version": state_version, "migrates-from": Vec::from_iter(1..state_version),
     });
+
     let sections = [("manifest", manifest), ("schema", schema)]
         .map(|(name, json)| format!("(@custom \"quorate_{name}\" {:?})", json.to_string()));
-    wat::parse_str(include_str!("partitions.wat").replace("{SECTIONS}", &sections.concat()))
-        .unwrap()
+    let source = include_str!("partitions.wat").replace("{SECTIONS}", &sections.concat());
+    wat::parse_str(source).unwrap()
 }
 
 /// Two clusters, which `services.toml` lists as the service `bank`.
 struct Service {
     clusters: [Dev; 2],
+    /// The working directory of the CLI. It has `services.toml`, the modules and the files to import.
     directory: TempDir,
 }
 
 impl Service {
+    /// Starts both clusters with these flags of `quorate dev`. Writes `v1.wasm`, but does not deploy it.
     fn start(flags: &[&str]) -> Self {
         let clusters = [(); 2].map(|()| start_with(Command::new(QUORATE), 1, flags));
         let service = Self { clusters, directory: TempDir::new().unwrap() };
@@ -59,25 +71,33 @@ impl Service {
         service
     }
 
+    /// Writes a file to the working directory.
     fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         fs::write(self.directory.path().join(name), content).unwrap();
     }
 
-    /// Writes the file of services, with the clusters at these indexes.
+    /// Writes `services.toml`. The clusters at these indexes become partitions 1, 2 and so on.
     fn list(&self, indexes: &[usize]) {
         let table = |&index: &usize| {
             let endpoint = &self.clusters[index].endpoint;
-            let identity = self.operator(index).map(|it| format!("identity = '{it}'\n"));
-            let identity = identity.unwrap_or_default();
+            let identity = match self.operator(index) {
+                Some(path) => format!("identity = '{path}'\n"),
+                None => String::new(),
+            };
             format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n{identity}")
         };
         self.write("services.toml", indexes.iter().map(table).collect::<String>());
     }
 
+    /// Returns the path of the operator's identity, which a secure cluster prints at its start.
     fn operator(&self, index: usize) -> Option<&str> {
-        self.clusters[index].lines.iter().find_map(|it| it.strip_prefix("export QUORATE_IDENTITY="))
+        self.clusters[index]
+            .lines
+            .iter()
+            .find_map(|line| line.strip_prefix("export QUORATE_IDENTITY="))
     }
 
+    /// Returns a command line of the CLI for the service `bank`.
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(QUORATE);
         command.args(["--service", "bank", "--timeout", "30s"]).args(line.split(' '));
@@ -85,7 +105,7 @@ impl Service {
         command
     }
 
-    /// Checks the exit code and a part of the output.
+    /// Runs a command line, and checks its exit code and a part of its output.
     #[track_caller]
     fn check(&self, line: &str, code: i32, expected: &str) {
         let output = self.command(line).output().unwrap();
@@ -100,15 +120,16 @@ impl Service {
             quorate_tests::succeed(&mut self.command("query total --all-partitions -o json"));
         let output: Value = serde_json::from_str(&output).unwrap();
         let partitions = output["partitions"].as_array().unwrap().iter();
-        partitions.map(|it| it["response"].as_u64().unwrap()).collect()
+        partitions.map(|partition| partition["response"].as_u64().unwrap()).collect()
     }
 
     /// Returns the hash of the active module of each cluster.
     fn active(&self) -> [Value; 2] {
-        self.clusters.each_ref().map(|it| it.json(&["module", "list"])["active"].clone())
+        self.clusters.each_ref().map(|cluster| cluster.json(&["module", "list"])["active"].clone())
     }
 }
 
+/// Returns the input for `call --lines`, with one `deposit` for each key.
 fn deposits(keys: &[&str]) -> String {
     keys.iter().map(|key| format!("{}\n", json!({ "deposit": { "account": key } }))).collect()
 }
@@ -119,16 +140,20 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     let bank = Service::start(&[]);
     let before = bank.active();
     assert!(before[0].is_string());
-    let (first, second) = (&bank.clusters[0].endpoint, &bank.clusters[1].endpoint);
+    let first = &bank.clusters[0].endpoint;
+    let second = &bank.clusters[1].endpoint;
+
+    // One cluster under two addresses is refused. Neither this attempt nor a dry run changes anything.
     let twice = [first.clone(), first.replace("127.0.0.1", "127.1")];
-    let twice = twice.map(|it| format!("[[services.bank.partitions]]\nendpoints = ['{it}']\n"));
+    let twice =
+        twice.map(|endpoint| format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n"));
     bank.write("services.toml", twice.concat());
     bank.check("module deploy v1.wasm", 1, "partitions 1 and 2 are the same cluster");
     bank.list(&[0, 1]);
     bank.check("module deploy v1.wasm --dry-run", 0, "partition 2\n");
     assert_eq!(bank.active(), before);
 
-    // A run that was interrupted between the activation and the place of partition 2.
+    // Imitate a deployment that was interrupted: partition 2 runs the module, but has no place yet.
     bank.check("module deploy v1.wasm --partition 1", 0, "is active since");
     bank.clusters[1].json(&[
         "module",
@@ -136,10 +161,14 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
         bank.directory.path().join("v1.wasm").to_str().unwrap(),
     ]);
     bank.check("call deposit account=carol", 1, "error[wrong-place]: bank 2 of 2: ");
+
+    // The next deployment finishes the job, and can be repeated.
     for _ in 0..2 {
         bank.check("module deploy v1.wasm", 0, "bank 2 of 2: bank 1.0.0");
     }
     bank.check("call deposit account=carol", 0, "1\n");
+
+    // A cluster refuses a client that expects another service.
     let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
     bank.write("renamed.toml", listed.replace("services.bank", "services.staging"));
     let mut call = Command::new(QUORATE);
@@ -147,11 +176,14 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     let refused = call.current_dir(bank.directory.path()).output().unwrap().stderr;
     assert!(String::from_utf8(refused).unwrap().contains("belongs to bank, not to staging"));
 
+    // Partition 2 has run one command, so its migration fails. A module with a different key is refused too.
     let before = bank.active();
     bank.write("migrates.wasm", module(2, 2, "account"));
     bank.check("module deploy migrates.wasm", 6, "error[module-migration-failed]: bank 2 of 2: ");
     bank.write("moves.wasm", module(2, 1, "memo"));
     bank.check("module deploy moves.wasm", 1, "has `memo` as its key instead of `account`");
+
+    // Every command notices a `services.toml` that swaps the partitions, or lacks one.
     for (wrong, place) in [(&[1, 0][..], " of 2 of bank"), (&[0], "partition 1 of 2 of bank")] {
         bank.list(wrong);
         bank.check("module deploy migrates.wasm", 1, place);
@@ -160,11 +192,14 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
             bank.check(query, 1, "error[wrong-place]");
         }
     }
+
+    // So does an import that takes partition 2 for the whole service. No module has changed, on either partition.
     bank.write("services.toml", format!("services.bank.endpoints = ['{second}']"));
     bank.write("lines", deposits(&KEYS));
     bank.check("call --lines lines", 1, "error[wrong-place]");
     assert_eq!(bank.active(), before);
 
+    // After a second command, the migration succeeds. A rollback must name its partition.
     bank.list(&[0, 1]);
     bank.check("call deposit account=carol", 0, "2\n");
     bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
@@ -174,14 +209,17 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
 #[test]
 fn init_gets_the_place_and_list_shows_an_unfinished_deployment() {
     let bank = Service::start(&[]);
+
+    // The module stores the argument of `init`, which includes the place.
     bank.check("module deploy v1.wasm --argument hello", 0, "bank 2 of 2");
     let place = Place { service: "bank".to_owned(), partition: 2, count: 2 };
     let expected = hex::encode(placed_argument(&place, b"hello"));
     bank.check("data list argument --partition 2 -o json", 0, &expected);
 
+    // The service is unhealthy as long as only one partition runs the new version.
     bank.write("v2.wasm", module(2, 1, "account"));
     bank.check("module deploy v2.wasm --partition 1", 0, "is active since");
-    bank.check("service list", 5, "bank 2 of 2: it runs another module than partition 1");
+    bank.check("service list", 5, "bank 2 of 2: it runs a different module from partition 1");
     bank.check("module deploy v2.wasm", 0, "bank 2 of 2");
     bank.check("service list", 0, "healthy");
 }
@@ -193,11 +231,13 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     bank.write("monday", deposits(&KEYS));
     bank.check("call --lines monday", 0, "applied 2 commands");
     bank.check("snapshot save old.snapshot --partition 2", 0, "old.snapshot");
+
     // Partition 2 gets the same line from both files.
     bank.write("tuesday", deposits(&[KEYS[0], KEYS[0], KEYS[1]]));
     bank.check("call --lines tuesday", 0, "applied 3 commands");
     assert_eq!(bank.counts(), [3, 2]);
 
+    // Replace partition 2 with a cluster from the snapshot, which has Monday's line but not Tuesday's.
     let data = bank.directory.path().join("restored");
     let mut restore = quorate_tests::quorate();
     restore.args(["snapshot", "restore", "old.snapshot"]).current_dir(bank.directory.path());
@@ -206,6 +246,8 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     let restored = Cluster::start_with(settings).await.unwrap();
     bank.clusters[1].endpoint = restored.endpoints().remove(0);
     bank.list(&[0, 1]);
+
+    // The import notices the restore. With `--from-line`, it sends only the line that was lost.
     bank.check(
         "call --lines tuesday",
         2,
@@ -218,6 +260,8 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
 #[test]
 fn cluster_with_data_becomes_no_partition() {
     let bank = Service::start(&[]);
+
+    // A cluster that has served on its own may hold keys of any partition, so it cannot become one of two.
     let file = bank.directory.path().join("v1.wasm");
     bank.clusters[1].json(&["module", "deploy", file.to_str().unwrap()]);
     bank.clusters[1].json(&["call", "deposit", "account=alice"]);
@@ -225,6 +269,7 @@ fn cluster_with_data_becomes_no_partition() {
     bank.check("module deploy v1.wasm", 1, "bank 2 of 2: the cluster has no place, but data");
     assert_eq!(bank.active(), before);
 
+    // It can become the only partition.
     bank.list(&[1]);
     bank.check("module deploy v1.wasm", 0, "already active");
     let place = bank.clusters[1].json(&["data", "list", "quorate.place"]).to_string();
@@ -236,12 +281,14 @@ fn cluster_with_data_becomes_no_partition() {
 fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     let bank = Service::start(&["--secure"]);
     bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+
     // Without its certificate, an operator is a client.
     for index in [0, 1] {
         fs::remove_file(format!("{}/tls.crt", bank.operator(index).unwrap())).unwrap();
     }
     bank.check("module list --partition 1", 1, "is the identity of a client");
 
+    // Calls go to the partition of their key. A query without a key must name one partition, or all.
     bank.check("call", 0, "deposit account=");
     bank.check("call deposit account=alice", 0, "1\n");
     bank.check(r#"call {"deposit":{"account":"alice"}}"#, 0, "2\n");
@@ -251,6 +298,7 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("query total --partition 1", 0, "2\n");
     bank.check("query total --all-partitions", 0, "2\n0\n");
 
+    // An import routes each line, and refuses a file with a line that has no key.
     bank.write("lines", deposits(&["carol", "alice"]) + r#"{"done":{}}"#);
     bank.check("call --lines lines", 2, "line 3 of lines: cannot choose a partition");
     bank.write("lines", deposits(&["carol", "alice", "carol"]));
@@ -259,17 +307,21 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("call --lines lines", 0, "applied 1 commands, and skipped 3");
     assert_eq!(bank.counts(), [3, 3]);
 
+    // One worker serves both partitions, and gets a job from each.
     let (mut worker, lines) = Process::with_output(&mut bank.command("work --capability a=1"));
-    let mut done: Vec<_> =
-        lines.map(|it| it.unwrap()).filter(|it| it.ends_with("outcome=done")).take(2).collect();
+    let done_lines = lines.map(|line| line.unwrap()).filter(|line| line.ends_with("outcome=done"));
+    let mut done: Vec<_> = done_lines.take(2).collect();
     done.sort();
-    assert_eq!(done, [1, 2].map(|it| format!("partition={it} job=1 attempt=1 outcome=done")));
+    assert_eq!(
+        done,
+        [1, 2].map(|partition| format!("partition={partition} job=1 attempt=1 outcome=done"))
+    );
     worker.signal(Signal::INT);
     assert_eq!(worker.wait().unwrap().code(), Some(130));
     assert_eq!(bank.counts(), [4, 4]);
 }
 
-/// The types of the module, for the Rust client.
+/// Declares the functions of the module, so that the Rust client gets typed methods. Their bodies never run.
 struct Bank;
 
 #[quorate_guest::module(name = "bank")]
@@ -295,14 +347,17 @@ async fn rust_client_calls_and_works_by_key() {
     const MAILS: TypedJobs<String, ()> = TypedJobs::new("mails");
     let service = Service::start(&[]);
     service.check("module deploy v1.wasm", 0, "bank 2 of 2");
-    let endpoints = service.clusters.each_ref().map(|it| it.endpoint.clone());
+    let endpoints = service.clusters.each_ref().map(|cluster| cluster.endpoint.clone());
     let builder = move |index: usize| Client::builder([&endpoints[index]]);
+
+    // The client cannot connect if the partitions are swapped, or if one is missing.
     for wrong in [&[1, 0][..], &[0]] {
         let bank = PartitionedClient::new(wrong.iter().map(|index| builder(*index))).unwrap();
         let error = bank.connect().await.unwrap_err().to_string();
         assert!(error.contains("wrong-place: "), "{error}");
     }
 
+    // Calls go to the partition of their key. A query without a key needs an explicit partition.
     let bank = PartitionedClient::new([0, 1].map(&builder)).unwrap();
     bank.connect().await.unwrap();
     for (key, count) in [(KEYS[0], 1), (KEYS[1], 1), (KEYS[1], 2)] {
@@ -313,6 +368,7 @@ async fn rust_client_calls_and_works_by_key() {
     assert_eq!(bank.partitions()[1].total().await.unwrap().answer, 2);
     bank.close().await.unwrap();
 
+    // A worker runs until it has started two jobs. Its reports add one command to each partition.
     let (started, mut jobs) = tokio::sync::mpsc::unbounded_channel();
     let worker = Worker::partitioned(2, move |number| builder(number as usize - 1));
     let worker = worker.until(async move {

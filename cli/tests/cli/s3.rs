@@ -1,6 +1,8 @@
-//! The variables for S3, against one server on loopback that plays S3, the services for credentials, and a proxy.
+//! Tests the environment variables that configure an archive in S3: credentials, endpoints, proxies and timeouts.
 //!
-//! A real server is in tests/cluster/production/backup.rs.
+//! One fake server on the loopback address plays S3, the AWS services that issue credentials, and an HTTP proxy. It
+//! records the head of each request, which the tests then inspect. A real S3 server is used in
+//! tests/cluster/production/backup.rs.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -11,59 +13,68 @@ use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+/// Fixed credentials, for which no service must be asked.
 const KEYS: &str = "AWS_ACCESS_KEY_ID=fixed AWS_SECRET_ACCESS_KEY=secret";
-/// Nothing listens there, so only a proxy can answer.
+/// An address at which nothing listens, so only a proxy can answer for it.
 const BEHIND_PROXY: &str = "127.0.0.1:1";
 
+/// The fake server.
 struct Server {
     address: String,
-    folder: TempDir,
+    /// Has the file `token`, and the server's certificates in `keys/`.
+    directory: TempDir,
     /// The heads of all requests in lower case, by connection.
     connections: Arc<Mutex<Vec<Vec<String>>>>,
 }
 
 impl Server {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut identity = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        identity.args(["identity", "new", "keys", "--node", "127.0.0.1"]).current_dir(&folder);
+        identity.args(["identity", "new", "keys", "--node", "127.0.0.1"]).current_dir(&directory);
         assert!(identity.output().unwrap().status.success());
-        std::fs::write(folder.path().join("token"), "from-file").unwrap();
+        std::fs::write(directory.path().join("token"), "from-file").unwrap();
         let tls: Tls =
-            quorate_node::identity::read_tls(&folder.path().join("keys/node-1")).unwrap();
+            quorate_node::identity::read_tls(&directory.path().join("keys/node-1")).unwrap();
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let connections = Arc::<Mutex<Vec<Vec<String>>>>::default();
-        let all = Arc::clone(&connections);
+        let recorded = Arc::clone(&connections);
         tokio::spawn(async move {
             for number in 0.. {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                all.lock().unwrap().push(Vec::new());
-                let (all, tls) = (Arc::clone(&all), tls.clone());
+                recorded.lock().unwrap().push(Vec::new());
+                let recorded = Arc::clone(&recorded);
+                let tls = tls.clone();
                 tokio::spawn(async move {
-                    let note = |head: &str| all.lock().unwrap()[number].push(head.to_owned());
-                    if serve(&mut stream, &note).await.is_some()
-                        && let Ok(mut stream) = tls.accept_anyone(stream).await
-                    {
-                        serve(&mut stream, &note).await;
+                    let record =
+                        |head: &str| recorded.lock().unwrap()[number].push(head.to_owned());
+                    // After `CONNECT`, this server also plays the other end of the tunnel, with TLS.
+                    let is_tunnel = serve(&mut stream, &record).await.is_some();
+                    if is_tunnel && let Ok(mut stream) = tls.accept_anyone(stream).await {
+                        serve(&mut stream, &record).await;
                     }
                 });
             }
         });
-        Self { address, folder, connections }
+        Self { address, directory, connections }
     }
 
-    /// In `variables`, `@` stands for this server and `%` for its folder. No default leads to another host.
+    /// Forgets the recorded requests, and configures a bucket from `variables`, a list of `NAME=value`.
+    ///
+    /// In a value, `@` stands for the address of this server, `%` for its directory, and `^` for a literal `@`. All
+    /// endpoints default to this server, so that no request goes to another host.
     fn bucket(&self, variables: &str) -> Result<S3Bucket, String> {
         self.connections.lock().unwrap().iter_mut().for_each(Vec::clear);
-        let all = format!(
+        let with_defaults = format!(
             "AWS_ENDPOINT_URL=http://@ AWS_ENDPOINT_URL_STS=http://@/sts \
              AWS_EC2_METADATA_SERVICE_ENDPOINT=http://@/ AWS_METADATA_ENDPOINT=http://@ {variables}"
         );
-        let pairs = all.split_whitespace().map(|pair| {
+        let pairs = with_defaults.split_whitespace().map(|pair| {
             let (name, value) = pair.split_once('=').unwrap();
             let value = value.replace('@', &self.address).replace('^', "@");
-            (name.to_owned(), value.replace('%', self.folder.path().to_str().unwrap()))
+            (name.to_owned(), value.replace('%', self.directory.path().to_str().unwrap()))
         });
         S3Bucket::from_variables("bucket/orders", pairs)
     }
@@ -76,19 +87,25 @@ impl Server {
     }
 }
 
-/// Answers requests until the connection ends, or until it becomes a tunnel.
+/// Answers requests, and passes the head of each to `record`. Never answers for the object `silent`.
+///
+/// Returns `Some` when the connection has become a tunnel, and `None` when it has ended.
 async fn serve(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    note: &impl Fn(&str),
+    record: &impl Fn(&str),
 ) -> Option<()> {
     loop {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await.ok()?.to_ascii_lowercase().into());
         }
-        note(&head);
+        record(&head);
+
+        // Discard the body.
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        stream.read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())]).await.ok()?;
+        let length: usize = length.map_or(0, |digits| digits.parse().unwrap());
+        stream.read_exact(&mut vec![0; length]).await.ok()?;
+
         let line = head.lines().next()?;
         if line.starts_with("connect ") {
             return stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.ok();
@@ -105,8 +122,9 @@ async fn serve(
     }
 }
 
+/// Returns the body of the response to a request line. Each source of credentials issues its own key id.
 fn answer(request: &str) -> String {
-    let json = |id: &str| {
+    let credentials = |id: &str| {
         format!(
             r#"{{"AccessKeyId":"{id}","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}}"#
         )
@@ -123,14 +141,15 @@ fn answer(request: &str) -> String {
         )
     };
     match request {
-        _ if request.contains("/container ") => json("container"),
+        _ if request.contains("/container ") => credentials("container"),
         _ if request.contains("/security-credentials/ ") => "role".to_owned(),
-        _ if request.contains("/security-credentials/role ") => json("instance"),
+        _ if request.contains("/security-credentials/role ") => credentials("instance"),
         _ if request.contains("/sts?") => "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
             <Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
             <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
             </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
             .to_owned(),
+        // A listing has two pages. Most of their keys cannot belong to an archive.
         _ if request.contains("continuation-token=2") => page(&["a", "b//c", "", "r&amp;d", "&#39;"], ""),
         _ if request.contains("list-type") => {
             page(&["../x", "x&#xA;", "x&#13;", "x\ty", "a/"], "<NextContinuationToken>2</NextContinuationToken>")
@@ -143,6 +162,7 @@ fn answer(request: &str) -> String {
 async fn credentials_come_from_keys_or_a_role() {
     let server = Server::start().await;
     let container = "AWS_CONTAINER_CREDENTIALS_FULL_URI=http://@/container";
+    // Each case has the variables, the id of the key that must sign, and a part of the first request.
     for (variables, id, first_request) in [
         (KEYS, "fixed", "get /bucket/orders/a"),
         (
@@ -203,7 +223,10 @@ async fn mistake_in_a_variable_is_named() {
 #[tokio::test]
 async fn proxy_carries_all_requests_but_those_to_this_host() {
     let server = Server::start().await;
+
     let password = "proxy-authorization: basic";
+
+    // Over HTTP, the request for S3 goes to the proxy. The request for credentials goes directly to its service.
     let heads = server
         .get(&format!("AWS_ENDPOINT_URL=http://{BEHIND_PROXY} HTTP_PROXY=http://u:p^@"))
         .await;
@@ -214,6 +237,7 @@ async fn proxy_carries_all_requests_but_those_to_this_host() {
         "{last}"
     );
 
+    // Over HTTPS, only `CONNECT` has the proxy's password. The certificate behind the tunnel must be trusted.
     let tunnel = format!("{KEYS} AWS_ENDPOINT_URL=https://{BEHIND_PROXY} https_proxy=u:p^@");
     let heads = server.get(&format!("{tunnel} AWS_CA_BUNDLE=%/keys/ca.crt")).await;
     assert!(
@@ -223,6 +247,7 @@ async fn proxy_carries_all_requests_but_those_to_this_host() {
     let untrusted = server.bucket(&tunnel).unwrap().get("a").await.unwrap_err();
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
 
+    // `NO_PROXY` bypasses a proxy, which here could not answer.
     server.get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1")).await;
 }
 
@@ -244,18 +269,15 @@ async fn requests_share_a_connection_and_delete_one_object_at_a_time() {
 #[tokio::test]
 async fn request_to_a_silent_server_ends() {
     let server = Server::start().await;
-    let error = server
-        .bucket(&format!("{KEYS} AWS_TIMEOUT=50ms"))
-        .unwrap()
-        .get("silent")
-        .await
-        .unwrap_err();
+    let bucket = server.bucket(&format!("{KEYS} AWS_TIMEOUT=50ms")).unwrap();
+    let error = bucket.get("silent").await.unwrap_err();
     assert!(error.to_string().contains("no answer in 50ms"), "{error}");
 }
 
 #[tokio::test]
 async fn foreign_keys_do_not_end_a_listing() {
-    let (server, mut paths) = (Server::start().await, Vec::new());
+    let server = Server::start().await;
+    let mut paths = Vec::new();
     server.bucket(KEYS).unwrap().list(&mut |path, _| paths.push(path.to_owned())).await.unwrap();
     assert_eq!(paths, ["a", "r&d", "'"]);
 }

@@ -1,4 +1,7 @@
-//! Chooses clusters from a file of services, and runs several with `quorate dev`.
+//! Tests `--service` and `quorate service list`, with clusters of `quorate dev`.
+//!
+//! The file `services.toml` gives each cluster a name, with its endpoints and identity. The CLI looks for it in the
+//! working directory and in the user's configuration directory.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +22,7 @@ fn quorate(directory: &Path, line: &str) -> Command {
     command
 }
 
-/// Returns the exit code and standard error.
+/// Runs a command that is expected to fail. Returns the exit code and standard error.
 fn failure(command: &mut Command) -> (Option<i32>, String) {
     let output = command.output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
@@ -29,9 +32,12 @@ fn failure(command: &mut Command) -> (Option<i32>, String) {
 fn each_name_reaches_its_cluster_with_its_identity() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path();
+
+    // List two clusters in the user's file. The path of an identity is relative to that file.
     let data = home.join("data");
     let flags = ["--secure", "--data-dir", data.to_str().unwrap()];
-    let (secure, plain) = (dev::start_with(Command::new(QUORATE), 1, &flags), dev::start(1));
+    let secure = dev::start_with(Command::new(QUORATE), 1, &flags);
+    let plain = dev::start(1);
     let text = format!(
         "[services.plain]\nendpoints = [{:?}]\n\
          [services.secure]\nendpoints = [{:?}]\nidentity = '../data/keys/admin'\n",
@@ -41,19 +47,25 @@ fn each_name_reaches_its_cluster_with_its_identity() {
     fs::create_dir(home.join("quorate")).unwrap();
     fs::write(&file, &text).unwrap();
 
+    // Store each cluster's name in its data. A flag or a variable can choose the service.
     succeed(&mut quorate(home, "--service plain call set key=a value=plain"));
     succeed(quorate(home, "call set key=a value=secure").env("QUORATE_SERVICE", "secure"));
+
+    // A flag overrides a variable.
     let get = |flags: &str| quorate(home, &format!("query get key=a {flags}"));
     let value = succeed(get("--service secure").env("QUORATE_ENDPOINTS", &plain.endpoint));
     assert!(value.contains("secure"), "{value}");
     let endpoints = format!("--endpoints {}", plain.endpoint);
     let value = succeed(get(&endpoints).env("QUORATE_SERVICE", "secure"));
     assert!(value.contains("plain"), "{value}");
+
+    // Two variables contradict each other. A command that needs no cluster ignores an unknown service.
     let both = [("QUORATE_SERVICE", "secure"), ("QUORATE_ENDPOINTS", &plain.endpoint)];
     let (code, error) = failure(get("").envs(both));
     assert!(code == Some(2) && error.contains("both a service and endpoints"), "{error}");
     succeed(quorate(home, "version").env("QUORATE_SERVICE", "nobody"));
 
+    // The list shows the health of both clusters, also to operators with fewer rights.
     let list = succeed(&mut quorate(home, "service list"));
     assert_eq!(list.matches("healthy").count(), 2, "{list}");
 
@@ -65,23 +77,29 @@ fn each_name_reaches_its_cluster_with_its_identity() {
         fs::write(&file, &text).unwrap();
     }
 
+    // A cluster that does not answer makes the list fail, but does not hide the others.
     let absent = format!("[services.absent]\nendpoints = ['tcp://127.0.0.1:{}']\n", free_ports());
     fs::write(&file, text + &absent).unwrap();
     let output = quorate(home, "service list -o json").output().unwrap();
     let list: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let health = [0, 1, 2].map(|at| list["clusters"][at]["health"].as_str().unwrap());
+    let health = [0, 1, 2].map(|index| list["clusters"][index]["health"].as_str().unwrap());
     assert_eq!((output.status.code(), health), (Some(5), ["unknown", "healthy", "healthy"]));
 }
 
 #[test]
 fn two_addresses_of_one_cluster_are_not_two_partitions() {
-    let (directory, dev) = (tempfile::tempdir().unwrap(), dev::start(3));
+    let directory = tempfile::tempdir().unwrap();
+    let dev = dev::start(3);
+
+    // List two nodes of the same cluster as two partitions.
     let partition =
         |port| format!("[[services.bank.partitions]]\nendpoints = ['tcp://127.0.0.1:{port}']\n");
     let text = partition(dev.port) + &partition(dev.port + 1);
     fs::write(directory.path().join("services.toml"), text).unwrap();
     let (code, error) = failure(&mut quorate(directory.path(), "service list"));
     assert!(code == Some(5) && error.contains("the same cluster as bank 2 of 2"), "{error}");
+
+    // A command for a single cluster must name the partition.
     let (code, error) = failure(&mut quorate(directory.path(), "--service bank module list"));
     assert!(code == Some(2) && error.contains("--partition N"), "{error}");
     succeed(&mut quorate(directory.path(), "--service bank --partition 2 module list"));

@@ -59,7 +59,8 @@ impl CrateDir {
         Self::create_named(template, CRATE)
     }
 
-    /// With another name than [`CRATE`], all dependencies of the module are compiled again.
+    /// Like [`Self::create`], with another name for the package. Unless that name is [`CRATE`], all dependencies of
+    /// the module are compiled again.
     fn create_named(template: &str, name: &str) -> Self {
         let dir = Self::lock();
         let made = quorate(&dir.parent, &["new", CRATE, "--template", template, "--name", name]);
@@ -83,10 +84,12 @@ fn fetch() {
     succeed(Command::new(env!("CARGO")).args(fetch).current_dir(env!("CARGO_MANIFEST_DIR")));
 }
 
+/// Returns the target directory that all crates share.
 fn target_dir() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("templates")
 }
 
+/// Runs the CLI in `folder`, with the shared target directory.
 fn quorate(folder: &Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(arguments)
@@ -97,6 +100,7 @@ fn quorate(folder: &Path, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
+/// Runs cargo offline in `folder`, with the shared target directory.
 fn cargo(folder: &Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO"))
         .args(arguments)
@@ -108,6 +112,7 @@ fn cargo(folder: &Path, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
+/// Checks that the program `what` has succeeded, and returns its standard output.
 #[track_caller]
 fn succeeded(what: &str, output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -128,6 +133,7 @@ fn check_template(template: &str, name: &str) {
     let linted = cargo(folder, &all);
     succeeded("cargo clippy", &linted);
 
+    // The report of the build describes the file that it has written.
     let built = quorate(folder, &["module", "build", "--offline", "-o", "json"]);
     let stdout = succeeded("quorate module build", &built);
     let report: serde_json::Value = serde_json::from_str(&stdout).unwrap();
@@ -142,6 +148,8 @@ fn check_template(template: &str, name: &str) {
     assert!(report["init-fuel"].as_u64().unwrap() > 0, "{report}");
     // The module keeps function names, for the traces of traps.
     assert!(code.windows(5).any(|part| part == b"\x04name"));
+
+    // The schema has the types of results and errors.
     if template == "ledger" {
         let schema = quorate_schema::Schema::of_module(&code).unwrap().unwrap();
         let document = schema.document();
@@ -149,6 +157,8 @@ fn check_template(template: &str, name: &str) {
         assert_eq!(document["errors"][3]["name"], "insufficient-funds");
         assert_eq!(document["errors"][3]["fields"]["required"][0], "available");
     }
+
+    // The template's tests also pass with the built module.
     if template == "counter" {
         // Only for one template, because the engine takes minutes to compile.
         fs::create_dir_all(folder.join("target")).unwrap();
@@ -157,6 +167,7 @@ fn check_template(template: &str, name: &str) {
         let stdout = succeeded("cargo test --features wasm", &tested);
         assert!(stdout.contains("test wasm::"), "{stdout}");
     }
+
     // The module does not contain the path of this directory.
     let here = folder.display().to_string();
     assert!(!code.windows(here.len()).any(|part| part == here.as_bytes()));
@@ -209,11 +220,15 @@ fn empty_template_works() {
 fn line_of_the_manual_adds_dates_decimals_and_bytes() {
     let dir = CrateDir::create("empty");
     let folder = &dir.folder;
+
+    // Put the manual's line for the dependency into the manifest.
     let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
     let line = include_str!("../../../docs/reference/rust.md").lines().find(is_dependency).unwrap();
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
     let manifest = manifest.replace(manifest.lines().find(is_dependency).unwrap(), line);
     fs::write(folder.join("Cargo.toml"), manifest).unwrap();
+
+    // A module that uses all of these types is admitted.
     let code = "use quorate_guest::prelude::*;
         pub struct Types;
         #[module]

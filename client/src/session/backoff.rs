@@ -2,47 +2,50 @@
 
 use std::time::Duration;
 
-use crate::randomness::{Randomness, delay};
+use crate::randomness::{self, Randomness};
 
-/// Pause between retries. Doubles with each use, and has a jitter of 25 % in both directions.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+
+/// The delay between retries. It doubles with each use, up to a limit, and has a jitter of 25 % in
+/// both directions.
 #[derive(Debug)]
 pub(super) struct Backoff {
-    pause: Duration,
-    pause_max: Duration,
+    /// The next delay, without the jitter.
+    delay: Duration,
+    delay_max: Duration,
 }
 
 impl Backoff {
-    pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
-
-    pub(super) fn new(pause_max: Duration) -> Self {
-        Self { pause: Self::PAUSE_MIN, pause_max }
+    pub(super) fn new(delay_max: Duration) -> Self {
+        Self { delay: DELAY_MIN, delay_max }
     }
 
-    /// Sets the longest pause, without the jitter.
-    pub(super) fn set_pause_max(&mut self, pause_max: Duration) {
-        self.pause_max = pause_max.max(Self::PAUSE_MIN);
-        self.pause = self.pause.min(self.pause_max);
+    /// Sets the longest delay, without the jitter.
+    pub(super) fn set_delay_max(&mut self, delay_max: Duration) {
+        self.delay_max = delay_max.max(DELAY_MIN);
+        self.delay = self.delay.min(self.delay_max);
     }
 
+    /// Returns the delay before the next retry, and doubles the following one.
     pub(super) fn next(&mut self, randomness: &mut dyn Randomness) -> Duration {
-        let pause = with_jitter(self.pause, randomness);
-        self.pause = (self.pause * 2).min(self.pause_max);
-        pause
+        let delay = with_jitter(self.delay, randomness);
+        self.delay = (self.delay * 2).min(self.delay_max);
+        delay
     }
 
-    /// Returns the longest pause, without a change of the next one.
+    /// Returns the longest delay, with jitter. Does not change the next delay.
     pub(super) fn longest(&self, randomness: &mut dyn Randomness) -> Duration {
-        with_jitter(self.pause_max, randomness)
+        with_jitter(self.delay_max, randomness)
     }
 
     pub(super) fn reset(&mut self) {
-        self.pause = Self::PAUSE_MIN;
+        self.delay = DELAY_MIN;
     }
 }
 
-/// Returns 75 to 125 % of `pause`.
-fn with_jitter(pause: Duration, randomness: &mut dyn Randomness) -> Duration {
-    pause.mul_f64(0.75) + delay(randomness, pause / 2)
+/// Returns 75 to 125 % of `delay`.
+fn with_jitter(delay: Duration, randomness: &mut dyn Randomness) -> Duration {
+    delay.mul_f64(0.75) + randomness::delay(randomness, delay / 2)
 }
 
 #[cfg(test)]
@@ -55,11 +58,11 @@ mod tests {
         let mut randomness = SeededRandomness(1);
         let mut backoff = Backoff::new(Duration::from_secs(30));
         for expected in [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000] {
-            let pause = backoff.next(&mut randomness);
+            let delay = backoff.next(&mut randomness);
             let expected = Duration::from_millis(expected);
             assert!(
-                pause >= expected.mul_f64(0.75) && pause <= expected.mul_f64(1.25),
-                "{pause:?}"
+                delay >= expected.mul_f64(0.75) && delay <= expected.mul_f64(1.25),
+                "{delay:?}"
             );
         }
         backoff.reset();

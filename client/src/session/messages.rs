@@ -105,7 +105,7 @@ impl Session {
         self.queries.connected(now);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         // A new leader keeps the session for one timeout. The client must find it within that time.
-        self.backoff.set_pause_max((timeout / 6).min(RECONNECT_PAUSE_MAX));
+        self.backoff.set_delay_max((timeout / 6).min(RECONNECT_PAUSE_MAX));
         let keep_alive = KeepAlive::new(now, timeout);
         self.phase = SessionPhase::Connected { keep_alive, must_acknowledge: false };
         self.acknowledge();

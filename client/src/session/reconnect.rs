@@ -1,4 +1,9 @@
 //! Connecting, reconnecting, and the end of a session.
+//!
+//! An attempt opens a connection (`Connecting`), and asks the node for the session
+//! (`RequestingSession`). If it fails, the client tries the named leader or the next endpoint at once.
+//! When all endpoints have failed, it backs off (`Pausing`). At a follower that knows no reachable
+//! leader, it waits for the election (`AwaitingLeader`). Only `Ended` is final.
 
 use std::time::Duration;
 
@@ -25,7 +30,7 @@ pub(super) const OPEN_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// must not connect at the same time.
 const FOLLOW_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// Place of the next connection attempt.
+/// The endpoint for the next connection attempt.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RetryTarget {
     NextEndpoint,
@@ -177,7 +182,10 @@ impl Session {
             SessionPhase::Disconnected | SessionPhase::Pausing { .. } | SessionPhase::Ended(_) => {}
             // Try another endpoint. If this node was the leader, another one takes over.
             _ => {
-                let error = error.map_or_else(|| self.no_answer(), AttemptError::Transport);
+                let error = match error {
+                    Some(error) => AttemptError::Transport(error),
+                    None => self.no_answer(),
+                };
                 self.retry(now, RetryTarget::NextEndpoint, error);
             }
         }
@@ -186,10 +194,13 @@ impl Session {
     /// Reconnects after a failed attempt. Pauses after as many failures as there are endpoints.
     pub(super) fn retry(&mut self, now: Instant, target: RetryTarget, error: AttemptError) {
         tracing::debug!(%error, "connection attempt ended");
-        // Followers name a killed leader for a moment. Its refusal must not hasten the pause.
+        // For a moment after the leader was killed, followers still name it. A failure to reach it does
+        // not count, so that the client asks the others again without a backoff.
         let is_leader_gone =
             self.endpoints.is_named_leader() && matches!(error, AttemptError::Transport(_));
-        self.failures += usize::from(!is_leader_gone);
+        if !is_leader_gone {
+            self.failures += 1;
+        }
         self.last_error = error;
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
             self.endpoints.connection_failed();
@@ -221,7 +232,8 @@ impl Session {
     /// Returns true if no endpoint is left to try. A leader that a node has named gets an extra
     /// attempt.
     fn has_tried_all(&self) -> bool {
-        self.failures >= self.endpoints.len() + usize::from(self.endpoints.is_named_leader())
+        let extra_attempts = usize::from(self.endpoints.is_named_leader());
+        self.failures >= self.endpoints.len() + extra_attempts
     }
 
     /// Starts with short pauses and timeouts again, because the node works.

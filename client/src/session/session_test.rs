@@ -158,7 +158,8 @@ impl TestSession {
     }
 
     fn reject(&mut self, nonce: Nonce, reason: RejectReason) {
-        let (leader, message) = (None, String::new());
+        let leader = None;
+        let message = String::new();
         self.receive(ServerMessage::SessionRejected { nonce, reason, leader, message });
     }
 
@@ -172,7 +173,8 @@ impl TestSession {
 
     fn call(&mut self, payload: &[u8]) -> Call {
         let (reply, answer) = oneshot::channel();
-        let (payload, deadline) = (payload.to_vec(), self.now + CALL_TIMEOUT);
+        let payload = payload.to_vec();
+        let deadline = self.now + CALL_TIMEOUT;
         self.event(SessionEvent::Call(QueuedCommand { payload, deadline, reply }));
         answer
     }
@@ -186,7 +188,8 @@ impl TestSession {
 
     fn query(&mut self) -> Query {
         let (reply, answer) = oneshot::channel();
-        let (consistency, payload) = (Consistency::Linearizable, b"q".to_vec());
+        let consistency = Consistency::Linearizable;
+        let payload = b"q".to_vec();
         let kind = QueryKind::Module { consistency, payload, reply };
         self.event(SessionEvent::Query { kind, deadline: self.now + CALL_TIMEOUT });
         answer

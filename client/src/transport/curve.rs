@@ -17,7 +17,7 @@ use crate::{
 /// ZeroMQ over TCP, encrypted with CURVE.
 ///
 /// The client connects only to nodes that own the secret key of the cluster, and nodes accept only
-/// clients whose public key they know. `quorate identity client` creates a folder with the keys.
+/// clients whose public key they know. `quorate identity client` creates a directory with the keys.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -42,7 +42,7 @@ impl CurveTransport {
         Self { cluster_key, own_key }
     }
 
-    /// Creates a transport with the keys in the files `cluster.pub` and `curve.key` of a folder.
+    /// Creates a transport with the keys in the files `cluster.pub` and `curve.key` of a directory.
     ///
     /// # Errors
     /// [`KeyFileError`] names the file that cannot be read or has no valid key.
@@ -52,22 +52,26 @@ impl CurveTransport {
     }
 }
 
-/// Reads the key in the first line of a file. Files of nodes have older keys in the next lines.
+/// Reads the key in the first line of a file. The files of nodes have older keys on the following lines.
 fn read_key<K: std::str::FromStr<Err = KeyError>>(
-    folder: &Path,
+    directory: &Path,
     name: &str,
 ) -> Result<K, KeyFileError> {
-    let path = folder.join(name);
-    let text = fs::read(&path).and_then(|bytes| {
-        text::decode(&bytes).map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
-    });
-    match text {
-        Ok(text) => match text.trim_start().lines().next().unwrap_or_default().trim().parse() {
-            Ok(key) => Ok(key),
-            Err(error) => Err(KeyFileError { path, source: Arc::new(error) }),
-        },
+    let path = directory.join(name);
+    let text = match read_text(&path) {
+        Ok(text) => text,
+        Err(error) => return Err(KeyFileError { path, source: Arc::new(error) }),
+    };
+    let first_line = text.trim_start().lines().next().unwrap_or_default();
+    match first_line.trim().parse::<K>() {
+        Ok(key) => Ok(key),
         Err(error) => Err(KeyFileError { path, source: Arc::new(error) }),
     }
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    text::decode(&bytes).map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
 impl Transport for CurveTransport {
@@ -88,7 +92,8 @@ impl Transport for CurveTransport {
                     );
                     Err(io::Error::new(error.kind(), text))
                 }
-                opened => Ok(opened?.start()),
+                Err(error) => Err(error),
+                Ok(connection) => Ok(connection.start()),
             }
         })
     }
@@ -120,7 +125,8 @@ mod tests {
 
     #[tokio::test]
     async fn all_frames_arrive_before_the_connection_closes() {
-        let (server_key, own_key) = (SecretKey::generate(), SecretKey::generate());
+        let server_key = SecretKey::generate();
+        let own_key = SecretKey::generate();
         let (server, mut events) = listen(server_key.clone(), own_key.public_key());
         let transport = CurveTransport::new(server_key.public_key(), own_key);
         let endpoint = format!("tcp://{}", server.local_address());
@@ -158,7 +164,8 @@ mod tests {
 
     #[tokio::test]
     async fn error_says_which_key_is_wrong() {
-        let (server_key, own_key) = (SecretKey::generate(), SecretKey::generate());
+        let server_key = SecretKey::generate();
+        let own_key = SecretKey::generate();
         let (server, _events) = listen(server_key.clone(), own_key.public_key());
         let endpoint = format!("tcp://{}", server.local_address());
         for (cluster_key, own_key, expected) in [
@@ -173,18 +180,18 @@ mod tests {
 
     #[test]
     fn error_names_the_key_file() {
-        let folder = std::env::temp_dir().join(format!("quorate-keys-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
+        let directory = std::env::temp_dir().join(format!("quorate-keys-{}", std::process::id()));
+        fs::create_dir(&directory).unwrap();
         let cluster_key = SecretKey::generate().public_key();
-        fs::write(folder.join("cluster.pub"), format!("{cluster_key}\n")).unwrap();
-        let missing = CurveTransport::from_folder(&folder).unwrap_err();
-        fs::write(folder.join("curve.key"), "not a key").unwrap();
-        let invalid = CurveTransport::from_folder(&folder).unwrap_err();
-        fs::write(folder.join("curve.key"), format!("{}\n", SecretKey::generate())).unwrap();
-        let transport = CurveTransport::from_folder(&folder);
-        fs::remove_dir_all(&folder).unwrap();
+        fs::write(directory.join("cluster.pub"), format!("{cluster_key}\n")).unwrap();
+        let missing = CurveTransport::from_folder(&directory).unwrap_err();
+        fs::write(directory.join("curve.key"), "not a key").unwrap();
+        let invalid = CurveTransport::from_folder(&directory).unwrap_err();
+        fs::write(directory.join("curve.key"), format!("{}\n", SecretKey::generate())).unwrap();
+        let transport = CurveTransport::from_folder(&directory);
+        fs::remove_dir_all(&directory).unwrap();
         assert_eq!(transport.unwrap().cluster_key, cluster_key);
-        assert_eq!(missing.path, folder.join("curve.key"));
+        assert_eq!(missing.path, directory.join("curve.key"));
         assert!(invalid.to_string().contains("40 characters"), "{invalid}");
     }
 }

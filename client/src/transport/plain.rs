@@ -23,7 +23,10 @@ pub struct PlainTransport;
 
 impl Transport for PlainTransport {
     fn connect(&self, endpoint: String) -> Connecting {
-        connect_with(endpoint, |address| async move { Ok(open(&address).await?.start()) })
+        connect_with(endpoint, |address| async move {
+            let connection = open(&address).await?;
+            Ok(connection.start())
+        })
     }
 }
 

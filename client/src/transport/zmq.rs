@@ -51,10 +51,15 @@ impl Transport for ZmqTransport {
 /// Connects to `address`, which has the form `host:port`.
 async fn open(address: &str) -> io::Result<NodeConnection> {
     // The crate would try the addresses of a host one by one, and wait long for a dead one.
-    match first_success(lookup_host(address).await?.map(open_socket)).await {
+    let attempts = lookup_host(address).await?.map(open_socket);
+    match first_success(attempts).await {
         Some(Ok(connection)) => Ok(connection),
-        // The errors of the crate do not name the cause, such as a node that requires encryption.
-        Some(Err(error)) => Err(plain::open(address).await.err().unwrap_or(error)),
+        // The errors of the crate do not name the cause, such as a node that requires encryption. Our
+        // own handshake does, so try that to get a better error.
+        Some(Err(vague_error)) => match plain::open(address).await {
+            Err(precise_error) => Err(precise_error),
+            Ok(_) => Err(vague_error),
+        },
         None => Err(no_address()),
     }
 }

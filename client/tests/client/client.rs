@@ -21,7 +21,8 @@ async fn commands_queries_and_topology_requests_are_answered() {
     let serving = tokio::spawn(node.serve());
     let clone = client.clone();
     let (first, second) = tokio::join!(client.call_bytes(vec![1]), clone.call_bytes(vec![2]));
-    let (first, second) = (first.unwrap(), second.unwrap());
+    let first = first.unwrap();
+    let second = second.unwrap();
     assert_eq!((first.request_id, first.response), (RequestId(1), vec![1]));
     assert_eq!((second.request_id, second.commit_index), (RequestId(2), LogIndex(12)));
     assert_eq!(client.query_bytes(vec![3]).await.unwrap().answer, [3]);

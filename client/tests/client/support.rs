@@ -1,4 +1,7 @@
-//! Nodes that the tests play, connected through channels in memory.
+//! Fake nodes for the tests of the client.
+//!
+//! The client connects through channels in memory. Each connection appears in the test as a
+//! [`TestNode`], with which the test reads the client's messages and sends the answers.
 
 use futures::future::BoxFuture;
 use quorate_client::{
@@ -17,7 +20,7 @@ struct MemoryTransport {
     accepted: mpsc::UnboundedSender<TestNode>,
 }
 
-/// Node's end of a connection. Dropping it breaks the connection.
+/// The node's end of a connection. Dropping it breaks the connection.
 pub(crate) struct TestNode {
     pub(crate) endpoint: String,
     incoming: mpsc::Receiver<Vec<u8>>,
@@ -49,7 +52,7 @@ impl TestNode {
     /// Grants the session that the client asks for.
     pub(crate) async fn grant(&mut self) {
         let asked = self.receive().await.unwrap();
-        self.send(granting(asked, RequestId(0))).await;
+        self.send(session_grant(asked, RequestId(0))).await;
     }
 
     /// Answers all messages until the client closes the connection. Commands and queries get their
@@ -86,8 +89,9 @@ impl TestNode {
     }
 }
 
-/// Returns the answer that grants the session that a client has asked for.
-pub(crate) fn granting(asked: ClientMessage, last_executed: RequestId) -> ServerMessage {
+/// Returns the answer that grants the session that a client has asked for. `last_executed` is the
+/// last command of a session that is continued.
+pub(crate) fn session_grant(asked: ClientMessage, last_executed: RequestId) -> ServerMessage {
     let timeout_ms = 30_000;
     match asked {
         ClientMessage::CreateSession { nonce, .. } => ServerMessage::SessionCreated {
@@ -126,6 +130,7 @@ pub(crate) async fn connected() -> (Client, TestNode, mpsc::UnboundedReceiver<Te
     connect(builder(&["tcp://a:1", "tcp://b:1"])).await
 }
 
+/// Like [`connected`], but takes the result of [`builder`], so that a test can choose the endpoints.
 pub(crate) async fn connect(
     (builder, mut nodes): (ClientBuilder, mpsc::UnboundedReceiver<TestNode>),
 ) -> (Client, TestNode, mpsc::UnboundedReceiver<TestNode>) {

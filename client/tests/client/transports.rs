@@ -51,7 +51,8 @@ struct Peer {
 
 impl Peer {
     async fn shake_hands(mut stream: TcpStream) -> Self {
-        let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+        let mut input = BytesMut::new();
+        let mut output = BytesMut::new();
         let security = Arc::new(ServerSecurity::plain());
         let mut handshake = Handshake::start(&Config::default(), security, &mut output);
         loop {

@@ -11,8 +11,9 @@ use quorate_client::{
 };
 use zeromq::{RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage};
 
-use crate::support::granting;
+use crate::support::session_grant;
 
+/// A node that the test plays, on a real socket.
 struct Router {
     socket: RouterSocket,
     endpoint: String,
@@ -25,35 +26,42 @@ impl Router {
         Self { socket, endpoint }
     }
 
+    /// Returns the envelope that routes an answer back to the client, and the message.
     async fn receive(&mut self) -> (ZmqMessage, ClientMessage) {
-        let mut message = self.socket.recv().await.unwrap();
-        let [body] = message.split_off(message.len() - 1).into_vec().try_into().unwrap();
-        (message, ClientMessage::decode(&body).unwrap())
+        let mut envelope = self.socket.recv().await.unwrap();
+        let last_frame = envelope.split_off(envelope.len() - 1);
+        let [body] = last_frame.into_vec().try_into().unwrap();
+        (envelope, ClientMessage::decode(&body).unwrap())
     }
 
-    async fn send(&mut self, mut to: ZmqMessage, message: ServerMessage) {
-        to.push_back(message.encode().unwrap().into());
-        self.socket.send(to).await.unwrap();
+    async fn send(&mut self, mut envelope: ZmqMessage, message: ServerMessage) {
+        envelope.push_back(message.encode().unwrap().into());
+        self.socket.send(envelope).await.unwrap();
     }
 
+    /// Grants the session that the client asks for.
     async fn grant(&mut self) {
-        let (to, asked) = self.receive().await;
-        self.send(to, granting(asked, RequestId(1))).await;
+        let (envelope, asked) = self.receive().await;
+        self.send(envelope, session_grant(asked, RequestId(1))).await;
     }
 
+    /// Answers the next command with its own payload.
     async fn echo(&mut self) {
-        let (to, message) = self.receive().await;
+        let (envelope, message) = self.receive().await;
         let ClientMessage::Command { request, payload, .. } = message else {
             panic!("unexpected message: {message:?}")
         };
-        let (commit_index, outcome) = (Some(LogIndex(7)), Outcome::Success { payload });
-        self.send(to, ServerMessage::CommandResponse { request, commit_index, outcome }).await;
+        let commit_index = Some(LogIndex(7));
+        let outcome = Outcome::Success { payload };
+        self.send(envelope, ServerMessage::CommandResponse { request, commit_index, outcome })
+            .await;
     }
 }
 
 #[tokio::test]
 async fn session_survives_the_loss_of_its_node() {
-    let (mut first, mut second) = (Router::bind().await, Router::bind().await);
+    let mut first = Router::bind().await;
+    let mut second = Router::bind().await;
     let builder = Client::builder([first.endpoint.clone(), second.endpoint.clone()]);
     let (client, ()) = tokio::join!(builder.connect(), first.grant());
     let client = client.unwrap();

@@ -1,4 +1,6 @@
-//! The clients and operators that a cluster admits.
+//! The JSON of `/v1/access`: the clients and operators that a secure cluster admits.
+//!
+//! Their public keys come from two sources: a list in the replicated state, and the file `clients` of each node.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,17 +26,18 @@ pub struct AccessInfo {
     pub nodes: Vec<AdminAddress>,
 }
 
+/// A public key that is admitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct KeyInfo {
     pub name: String,
-    /// In Z85.
+    /// In Z85, the text encoding of ZeroMQ keys.
     pub public_key: String,
     /// See `quorate_core::access::Rights::name`.
     pub rights: String,
-    /// `file` or `cluster`.
+    /// The source of the key: [`KeyInfo::FROM_FILE`] or [`KeyInfo::FROM_CLUSTER`].
     pub from: String,
-    /// Null for a key of the file.
+    /// The operator who added the key. Null for a key from the file.
     pub added_by: Option<String>,
 }
 
@@ -61,14 +64,14 @@ pub struct AdminAddress {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct AccessRequest {
-    /// The version for which the change was made.
+    /// The version of the list that this change is based on. If the list has a different version, nothing changes.
     #[serde(with = "text")]
     pub replaces: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add: Vec<NewKey>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoke: Vec<NamedKey>,
-    /// Allows a name whose keys were all revoked.
+    /// Allows adding a key under a name whose keys were all revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reuse_name: bool,
 }

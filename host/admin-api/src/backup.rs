@@ -1,4 +1,7 @@
-//! Reports of the backup, which the status of a node repeats.
+//! The JSON of `/v1/backup`.
+//!
+//! A backup runs in a process of its own, and reports the state of its archive to the nodes. Each node shows the newest
+//! reports in its status.
 
 use serde::{Deserialize, Serialize};
 

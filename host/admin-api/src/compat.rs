@@ -1,7 +1,11 @@
-//! Deprecated names of release 0.1.0, in the paths and the JSON of the admin API.
+//! Keeps the admin API compatible with CLIs and nodes of older releases.
 //!
-//! A type with a renamed field has `#[serde(remote = "Self")]`, so that serde derives plain functions.
-//! The traits are implemented here, on top of these functions.
+//! - Release 0.1.0 had other names for some paths and fields. A renamed field is written under both names, and read
+//!   under either.
+//! - Nodes of 0.1.3 and older report some facts only in a sentence. Only this file looks at the words of a sentence.
+//!
+//! A type with a renamed field has `#[serde(remote = "Self")]`. Serde then derives plain functions `serialize` and
+//! `deserialize` instead of the traits. The macros here implement the traits on top of these functions.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
@@ -18,6 +22,21 @@ pub const VIEW_PATH: &str = "/v1/view";
 pub const PLAN_PATH: &str = "/v1/modules/plan";
 /// Path that skipped an operation on a running node.
 pub const SKIP_PATH: &str = "/v1/repair/skip";
+
+/// Stands in for `MemberStatus::state`, which nodes of 0.1.3 and older do not send.
+pub(crate) fn is_note_about_seat(note: &str) -> bool {
+    note.starts_with("seat ")
+}
+
+/// Stands in for `MemberStatus::state`, which nodes of 0.1.3 and older do not send.
+pub(crate) fn is_note_about_spare(note: &str) -> bool {
+    note.starts_with("spare")
+}
+
+/// Stands in for `Health::obstacle`, which nodes of 0.1.3 and older do not send.
+pub(crate) fn obstacle_in_problem(problem: &str) -> Option<&str> {
+    problem.strip_prefix("the node is not part of a cluster yet: ")
+}
 
 /// Implements `Serialize`, so that each renamed field is written under both names.
 #[macro_export]
@@ -38,7 +57,7 @@ macro_rules! write_old_names {
     };
 }
 
-/// Also implements `Deserialize`, which accepts either name or both.
+/// Implements `Serialize` like `write_old_names!`, and a `Deserialize` that accepts either name or both.
 macro_rules! old_names {
     ($type:ty, $($new:literal was $old:literal),+) => {
         write_old_names!($type, $($new was $old),+);
@@ -65,7 +84,8 @@ old_names!(
 );
 old_names!(ReplayReport, "diverged-at" was "unfaithful", "stopped-because" was "cut");
 
-/// Writes the fields of `current` in their order, and then the old names.
+/// Writes the fields of `current` in their order, and then each renamed field again under its old name. `renamed` has
+/// pairs of a new name and an old name.
 #[doc(hidden)]
 pub fn serialize<S: Serializer>(
     current: impl Serialize,
@@ -80,33 +100,45 @@ pub fn serialize<S: Serializer>(
         old: Map<String, Value>,
     }
     let fields = serde_json::to_value(&current).map_err(ser::Error::custom)?;
-    let old = |(new, old): &(&str, &str)| Some(((*old).to_owned(), fields.get(new)?.clone()));
-    Both { current, old: renamed.iter().filter_map(old).collect() }.serialize(serializer)
+    let mut old = Map::new();
+    for &(new_name, old_name) in renamed {
+        if let Some(value) = fields.get(new_name) {
+            old.insert(old_name.to_owned(), value.clone());
+        }
+    }
+    Both { current, old }.serialize(serializer)
 }
 
-/// Adds `index` and `position` to the difference of a command.
+/// For the difference of a command, also writes `index` and `position`, which release 0.1.0 reads instead of `to`.
 impl Serialize for AnswerDifference {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = json!({ "to": self.to, "was": self.was, "would": self.would });
-        if let Some((index, position)) = place(self) {
-            fields["index"] = index.to_string().into();
-            fields["position"] = position.into();
+        if let Some(command) = logged_command(self) {
+            fields["index"] = command.index.to_string().into();
+            fields["position"] = command.position.into();
         }
         fields.serialize(serializer)
     }
 }
 
-/// Returns the place of a command in the log, or `None` for a query.
-fn place(difference: &AnswerDifference) -> Option<(u64, u32)> {
-    let (index, position) = difference.to.split_once(':')?;
-    Some((index.parse().ok()?, position.parse().ok()?))
+struct LoggedCommand {
+    /// Index of the log entry.
+    index: u64,
+    /// Position of the command among the operations of that entry.
+    position: u32,
 }
 
-/// Turns the report of a dry run into the response of [`PLAN_PATH`]. Its readers need a place in each
-/// difference, and see a failure only in the outcome of the migration.
+/// Returns the command whose answer differs, or `None` if the difference is that of a query.
+fn logged_command(difference: &AnswerDifference) -> Option<LoggedCommand> {
+    let (index, position) = difference.to.split_once(':')?;
+    Some(LoggedCommand { index: index.parse().ok()?, position: position.parse().ok()? })
+}
+
+/// Turns the report of a dry run into the response of [`PLAN_PATH`]. Release 0.1.0 needs a log position in each
+/// difference, so those of queries are dropped. It looks for a failure only in the outcome of the migration.
 pub fn into_plan(mut report: DryRunReport) -> DryRunReport {
     if let Some(replay) = &mut report.replay {
-        replay.differences.retain(|difference| place(difference).is_some());
+        replay.differences.retain(|difference| logged_command(difference).is_some());
     }
     if let Some(migration) = &mut report.migration {
         let failed = |slug: &str| MigrationOutcome::Failed(slug.to_owned());

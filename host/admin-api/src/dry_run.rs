@@ -1,4 +1,7 @@
-//! The reports of a dry run, and of the check before an activation.
+//! The reports of the two ways to try a module before it is activated.
+//!
+//! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
+//! each deployment, and looks for changes that break clients or lose data.
 
 use quorate_schema::Change;
 pub use quorate_upgrade::{DataChange, split_row_version};
@@ -75,7 +78,7 @@ pub struct MigrationReport {
     #[serde(with = "text")]
     pub as_of: u64,
     pub outcome: MigrationOutcome,
-    /// The reason for the failure, and its place in the module.
+    /// The reason for the failure, and its location in the source of the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     pub milliseconds: f64,
@@ -90,7 +93,7 @@ pub struct MigrationReport {
     pub keys_written: u64,
     #[serde(with = "text")]
     pub keys_deleted: u64,
-    /// Size of the module's data. Null, like the next three, if counting took too long.
+    /// Size of the module's data. This field and the next three are null if counting took too long.
     #[serde(with = "text::option")]
     pub keys_before: Option<u64>,
     #[serde(with = "text::option")]
@@ -137,19 +140,22 @@ pub struct DataCheckReport {
 }
 
 impl DataCheckReport {
-    /// Also sets `error`, because clients of release 0.1.2 refuse a module only for that.
+    /// Sets `changes`, and summarises them in `error`. CLIs of release 0.1.2 refuse a module only if `error` is set.
     pub fn set_changes(&mut self, changes: Vec<DataChange>) {
-        let lines: Vec<_> = changes.iter().map(|it| format!("{it} ({})", it.remedy)).collect();
-        self.error = (!lines.is_empty()).then(|| lines.join("; "));
+        let describe = |change: &DataChange| format!("{change} ({})", change.remedy);
+        let descriptions: Vec<String> = changes.iter().map(describe).collect();
+        self.error = if descriptions.is_empty() { None } else { Some(descriptions.join("; ")) };
         self.changes = changes;
     }
 
-    /// Removes the changes at these places.
-    pub fn accept(&mut self, places: &[String]) {
-        if !self.changes.is_empty() {
-            let refused = self.changes.iter().filter(|change| !places.contains(&change.place));
-            self.set_changes(refused.cloned().collect());
+    /// Removes the changes that an operator has accepted. `field_paths` names them, as in `cards.remark`.
+    pub fn accept(&mut self, field_paths: &[String]) {
+        // Without changes, `error` can be about a value that cannot be decoded. That error must stay.
+        if self.changes.is_empty() {
+            return;
         }
+        let refused = self.changes.iter().filter(|change| !field_paths.contains(&change.place));
+        self.set_changes(refused.cloned().collect());
     }
 }
 
@@ -163,9 +169,9 @@ pub struct ReplayReport {
     /// The last entry that was replayed. Less than `from` if there was none.
     #[serde(with = "text")]
     pub to: u64,
-    /// Number of these entries that have operations.
+    /// Number of replayed entries that have operations.
     pub entries: u64,
-    /// Number of their commands.
+    /// Number of commands in these entries.
     pub commands: u64,
     /// Entries at which the replay had the same hash as the state.
     pub compared_hashes: u64,

@@ -1,8 +1,9 @@
-//! The members of the cluster, and changes of them.
+//! The JSON of `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and requests to
+//! change them.
 
 use serde::{Deserialize, Serialize};
 
-use crate::text;
+use crate::{compat, text};
 
 /// A member, or an invited node, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,9 +17,52 @@ pub struct MemberStatus {
     /// Number of log entries that the node lacks. Null for an invited node.
     #[serde(with = "text::option")]
     pub behind: Option<u64>,
-    /// A change of this member that is under way, and what it waits for.
+    /// The change of this member that is under way. Absent if there is none. Nodes of 0.1.3 and older never send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MemberState>,
+    /// Describes that change for people, and says what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+}
+
+/// A change of a member that the leader has not finished yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MemberState {
+    /// A token was issued for this id, and no node has joined with it yet.
+    Invited,
+    /// This id is reserved for the next node of a seat, which has not joined yet.
+    SeatOpen,
+    /// A learner that replaces the previous node of its seat.
+    TakingSeat,
+    /// Any other learner that is on its way to a vote.
+    Joining,
+    /// A learner that has caught up. It gets a vote when another node joins or leaves.
+    Spare,
+    /// The member was removed, or will be once its replacement can vote.
+    Leaving,
+    /// A state of a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl MemberStatus {
+    /// Returns true if a seat is open for this member, or the member is taking over a seat. The note then names the
+    /// seat and its nodes.
+    pub fn is_about_seat(&self) -> bool {
+        match &self.state {
+            Some(state) => matches!(state, MemberState::SeatOpen | MemberState::TakingSeat),
+            None => self.note.as_deref().is_some_and(compat::is_note_about_seat),
+        }
+    }
+
+    /// Returns true for a learner that has caught up, and waits for another node to join or leave.
+    pub fn is_spare(&self) -> bool {
+        match &self.state {
+            Some(state) => *state == MemberState::Spare,
+            None => self.note.as_deref().is_some_and(compat::is_note_about_spare),
+        }
+    }
 }
 
 /// A node to invite.
@@ -37,7 +81,7 @@ pub struct Invitation {
     /// Id of the new node.
     #[serde(with = "text")]
     pub node_id: u64,
-    /// Value of `cluster.join` on the new server. A secret.
+    /// Value of `cluster.join` on the new host. A secret.
     pub join: String,
     /// RFC 3339.
     pub valid_until: String,
@@ -61,7 +105,7 @@ pub struct Formed {
     pub formed: bool,
 }
 
-/// Keeps a node from leading, or ends that.
+/// Drains a node, which keeps it from leading. With `false`, the node may lead again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Drain {
@@ -71,3 +115,36 @@ pub struct Drain {
 /// An empty JSON object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn member(state: Option<&str>, note: &str) -> MemberStatus {
+        let mut member =
+            json!({"id": "4", "voter": false, "answers": true, "behind": "0", "note": note});
+        if let Some(state) = state {
+            member["state"] = state.into();
+        }
+        from_value(member).unwrap()
+    }
+
+    #[test]
+    fn state_decides_whatever_the_note_says() {
+        assert!(member(Some("seat-open"), "other words").is_about_seat());
+        assert!(member(Some("taking-seat"), "other words").is_about_seat());
+        assert!(member(Some("spare"), "other words").is_spare());
+        assert!(!member(Some("joining"), "seat 4").is_about_seat());
+        assert!(!member(Some("of-a-later-release"), "spare").is_spare());
+    }
+
+    #[test]
+    fn note_decides_for_a_node_that_sends_no_state() {
+        assert!(member(None, "seat 4: open for node 4").is_about_seat());
+        assert!(member(None, "spare: votes when another node joins or leaves").is_spare());
+        assert!(!member(None, "leaves").is_about_seat());
+        assert!(!member(None, "leaves").is_spare());
+    }
+}

@@ -1,4 +1,4 @@
-//! Stored modules, their activations, and their log.
+//! The JSON of `/v1/modules`: the stored modules, their activations, and the lines that they log.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub struct ModuleOverview {
     /// The check of the data that this node runs before an activation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckProgress>,
-    /// The tables that convert rows or fill indexes while commands run.
+    /// The tables whose rows are being converted, or whose indexes are being filled, while commands run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub background: Vec<TableActivity>,
     /// Activations, oldest first. The state keeps a limited number.
@@ -49,16 +49,19 @@ pub struct ModuleMigration {
     pub step: u32,
     /// The migration failed or was aborted, and its writes are being undone.
     pub undoing: bool,
-    /// Number of steps that the check has needed. Only the node that ran the check knows it.
+    /// Number of steps that the migration took when the check tried it on a copy. Only the node that ran the check
+    /// knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
 }
 
+/// The progress of the check of the data, which runs before an activation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckProgress {
     /// Hash of the new module.
     pub hash: String,
     pub stage: CheckStage,
+    /// The work that this stage has done. Each [`CheckStage`] says what it counts.
     #[serde(with = "text")]
     pub done: u64,
     /// Null if the end of the stage is not known.
@@ -69,15 +72,15 @@ pub struct CheckProgress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckStage {
-    /// The new module needs the end of the background work. Counts rows.
+    /// The check waits until the active module has finished its background work. Counts rows.
     Waiting,
     /// The activation runs on a copy. Counts steps.
     Trying,
     /// The new module reads the data. Counts rows and index entries.
     Decoding,
-    /// Both modules read the rows. Counts those.
+    /// Both modules read the rows, and the results are compared. Counts rows.
     Comparing,
-    /// The same for the rows that commands have written meanwhile.
+    /// The rows that commands have written during the check are decoded and compared.
     CatchingUp,
     #[serde(untagged)]
     Unknown(String),
@@ -134,7 +137,7 @@ pub enum ActivationKindInfo {
 #[serde(rename_all = "kebab-case")]
 pub struct KeptModule {
     pub hash: String,
-    /// Absent for a module that was never active, like the next two.
+    /// The name and the two versions are absent for a module that was never active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -227,7 +230,7 @@ pub struct ActivationOptions {
     /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub argument: Option<String>,
-    /// Places, such as `cards.remark`, whose data the module may lose or reinterpret.
+    /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     #[serde(default, skip_serializing_if = "is_default")]
     pub accept: Vec<String>,
     /// Neither decodes the data nor compares its types.

@@ -1,22 +1,20 @@
 //! Conversions between payloads and JSON.
 
+use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::text;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PayloadKind {
+/// The names of [`PayloadKind`] in JSON. They are here because `core` does not use serde.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "PayloadKind", rename_all = "kebab-case")]
+enum PayloadKindJson {
     Command,
-    /// The response to a command.
     Response,
     Query,
-    /// The answer to a query.
     Answer,
-    /// A request to a client.
     Request,
-    /// An application error.
     Error,
 }
 
@@ -24,6 +22,7 @@ pub enum PayloadKind {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ConversionRequest {
+    #[serde(with = "PayloadKindJson")]
     pub kind: PayloadKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "present")]

@@ -1,9 +1,9 @@
-//! The status of a node, and the hash of its state.
+//! The JSON of `/v1/status` and `/v1/hash`: the status of one node, and the hash of its state.
 
 use serde::{Deserialize, Serialize};
 
 use super::ReceivedBackupReport;
-use crate::text;
+use crate::{compat, text};
 
 /// The node as it sees itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Status {
     pub drained: bool,
     #[serde(with = "text")]
     pub term: u64,
-    /// 0 if the log is empty, as for the next two.
+    /// This index and the next two are 0 if the log is empty.
     #[serde(with = "text")]
     pub last_log_index: u64,
     #[serde(with = "text")]
@@ -72,7 +72,7 @@ pub struct Status {
     /// A warning that the disk is nearly full, or full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
-    /// A warning that the certificate of this node ends soon, or has ended.
+    /// A warning that the certificate of this node expires soon, or has expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// Result of the newest consistency check.
@@ -97,7 +97,7 @@ pub struct ConsistencyCheckStatus {
 #[serde(rename_all = "kebab-case")]
 pub enum ConsistencyOutcome {
     Agrees,
-    /// A majority has other data than this node.
+    /// The data of this node differs from that of a majority.
     Differs,
     /// Nodes differ, and no majority has the same data.
     Undecided,
@@ -157,18 +157,22 @@ pub struct Health {
     /// The reason why the node is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The part of `problem` that says why the node belongs to no cluster. Read it with [`Health::obstacle`], because
+    /// nodes of 0.1.3 and older never send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
     pub voters: usize,
     /// Voters that answer this node, including itself.
     pub voters_answering: usize,
 }
 
 impl Health {
-    /// Begins the problem of a node without a cluster. A colon and the reason may follow.
-    pub const NO_CLUSTER: &str = "the node is not part of a cluster yet";
-
     /// Returns why the node belongs to no cluster, if it has found a reason.
     pub fn obstacle(&self) -> Option<&str> {
-        self.problem.as_ref()?.strip_prefix(Self::NO_CLUSTER)?.strip_prefix(": ")
+        match &self.obstacle {
+            Some(obstacle) => Some(obstacle.as_str()),
+            None => compat::obstacle_in_problem(self.problem.as_deref()?),
+        }
     }
 
     pub fn starting() -> Self {

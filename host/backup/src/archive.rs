@@ -1,21 +1,24 @@
-//! Reads the objects of one timeline, and finds entries by their time.
+//! Read access to one timeline of an archive: which states it can restore, and which entry belongs to a given time.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_storage::LogPosition;
 
 use crate::catalog::{Catalog, Span};
 use crate::contents::Contents;
+use crate::encryption::Keys;
 use crate::error::{Error, Result};
 use crate::log_reader::LogReader;
 use crate::names::{Name, SnapshotName, TimelineId};
-use crate::object::{Frame, Keys, Object};
+use crate::object::{Frame, Object};
 use crate::store::Store;
 use crate::time::{Moment, show};
 use crate::tip::time_of;
 
-/// A timeline of an archive, at the moment of the listing.
+/// One timeline, as it was when the archive was listed. A [`Reader`](crate::Reader) creates it.
 #[derive(Debug)]
 pub struct Archive<'a> {
     pub timeline: TimelineId,
@@ -23,33 +26,64 @@ pub struct Archive<'a> {
     pub(crate) store: &'a dyn Store,
     pub(crate) keys: &'a Keys,
     pub(crate) contents: &'a Contents,
+    /// Errors of damaged objects that a replay could skip, because other objects have the same data.
     pub(crate) passed_over: RefCell<Vec<Error>>,
+}
+
+/// A log entry, and the replicated time after it was applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TimedEntry {
+    pub(crate) index: u64,
+    pub(crate) time_us: u64,
+}
+
+/// Consecutive entries to replay: rebuild the state at the entry `after`, and then apply the entries up to `last`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReplayRange {
+    pub(crate) after: u64,
+    pub(crate) last: u64,
+}
+
+impl ReplayRange {
+    pub(crate) fn entries(self) -> RangeInclusive<u64> {
+        self.after + 1..=self.last
+    }
 }
 
 impl Archive<'_> {
     /// Returns the newest span.
     ///
     /// # Errors
-    /// If there is no snapshot, or if entries after the newest one are missing.
+    /// If there is no snapshot, or if entries after the newest span are missing.
     pub fn newest(&self) -> Result<Span> {
-        let span = self.catalog.spans().pop().ok_or_else(|| self.without_snapshot())?;
-        let (last, end) = (span.last, self.contents.end(self.timeline).unwrap_or(0));
+        let span = self.catalog.newest_span().ok_or_else(|| self.no_snapshot_error())?;
+        let last = span.last;
+        let end = self.contents.end(self.timeline).unwrap_or(0);
         if end <= last {
             return Ok(span);
         }
-        let next = self.catalog.segments_after(last).next();
-        let (first, end) = (last + 1, next.map_or(end, |(segment, _)| segment.first - 1));
+        let gap_first = last + 1;
+        let gap_last = match self.catalog.segments_after(last).next() {
+            Some((segment, _)) => segment.first - 1,
+            None => end,
+        };
         Err(Error::damaged(
-            format!("{}/log/{first:020}-*", self.timeline.directory()),
-            format!("the entries {first} to {end} are missing; entry {last} can be restored"),
+            format!("{}/log/{gap_first:020}-*", self.timeline.directory()),
+            format!(
+                "the entries {gap_first} to {gap_last} are missing; entry {last} can be restored"
+            ),
         ))
     }
 
-    /// Returns the time up to which a span lacks no command. An idle cluster may write no entry for days.
+    /// Returns the time up to which a span has every command. This can be much later than its last entry, because an
+    /// idle cluster may write no entry for days.
     pub fn complete_until(&self, span: &Span) -> u64 {
-        let promise = self.contents.promise(self.timeline);
-        let is_last = self.contents.end(self.timeline) == Some(span.last);
-        span.to_us.max(if is_last { promise.complete_us } else { 0 })
+        let ends_timeline = self.contents.end(self.timeline) == Some(span.last);
+        if ends_timeline {
+            span.to_us.max(self.contents.promise(self.timeline).complete_us)
+        } else {
+            span.to_us
+        }
     }
 
     /// Returns the recorded retention.
@@ -57,103 +91,127 @@ impl Archive<'_> {
         self.contents.promise(self.timeline).keep_us.map(Duration::from_micros)
     }
 
-    /// Returns the term and the index of the last entry of the newest span, as far as a segment has it.
+    /// Returns the position of the last entry of the newest span. Its term is 0 if only a snapshot has this entry.
     ///
     /// # Errors
-    /// If this segment cannot be read.
-    pub async fn last_position(&self) -> Result<Option<(u64, u64)>> {
-        let Some(span) = self.catalog.spans().pop() else { return Ok(None) };
-        let Some(name) = self.catalog.segments.keys().rfind(|it| it.last == span.last) else {
-            return Ok(Some((0, span.last)));
+    /// If the segment with this entry cannot be read.
+    pub async fn last_position(&self) -> Result<Option<LogPosition>> {
+        let Some(span) = self.catalog.newest_span() else { return Ok(None) };
+        let last_segment = self.catalog.segments.keys().rfind(|segment| segment.last == span.last);
+        let Some(last_segment) = last_segment else {
+            return Ok(Some(LogPosition { term: 0, index: span.last }));
         };
-        Ok(self.read(Name::Segment(*name)).await?.tip.map(|tip| (tip.term, tip.last)))
+        let object = self.read(Name::Segment(*last_segment)).await?;
+        Ok(object.tip.map(|tip| LogPosition { term: tip.term, index: tip.last }))
     }
 
-    /// Returns the errors of damaged objects that replays could do without.
+    /// Returns the errors of the damaged objects that replays have skipped.
     pub fn take_passed_over(&self) -> Vec<Error> {
         self.passed_over.take()
     }
 
-    pub(crate) fn pass_over(&self, error: Error) {
-        self.passed_over.borrow_mut().push(error);
+    pub(crate) fn pass_over(&self, errors: Vec<Error>) {
+        self.passed_over.borrow_mut().extend(errors);
     }
 
+    /// Returns the newest span that overlaps `moment`.
     pub(crate) fn span_at(&self, moment: &Moment) -> Option<Span> {
-        let has =
-            |it: &Span| it.from_us <= *moment.end() && *moment.start() <= self.complete_until(it);
-        self.catalog.spans().into_iter().rfind(has)
+        let overlaps = |span: &Span| {
+            span.from_us <= *moment.end() && *moment.start() <= self.complete_until(span)
+        };
+        self.catalog.spans().into_iter().rfind(overlaps)
     }
 
-    /// Returns the last entry whose time is not after `moment`.
+    /// Returns the index of the last entry whose time is not after `moment`.
     ///
     /// # Errors
-    /// If the time is outside the spans, where unknown entries may precede it.
+    /// If no span contains the time. The archive may then lack entries before it.
     pub async fn entry_at(&self, moment: &Moment) -> Result<u64> {
-        Ok(self.locate(moment).await?.0)
+        Ok(self.locate(moment).await?.index)
     }
 
-    /// Like [`Archive::entry_at`]. Also returns the replicated time after this entry.
-    pub(crate) async fn locate(&self, moment: &Moment) -> Result<(u64, u64)> {
-        let span = self.span_at(moment).ok_or_else(|| self.lacks(&show(*moment.start())))?;
-        let segments = self.catalog.segments_after(span.first).map(|(name, _)| name);
-        let earlier =
-            segments.take_while(|it| it.last <= span.last && it.time_us < *moment.start());
-        let mut found =
-            earlier.map(|it| (it.last, it.time_us)).fold((span.first, span.from_us), Ord::max);
-        let mut log = LogReader::after(self, found.0);
+    /// Like [`Archive::entry_at`], but also returns the time of the entry.
+    pub(crate) async fn locate(&self, moment: &Moment) -> Result<TimedEntry> {
+        let span =
+            self.span_at(moment).ok_or_else(|| self.no_state_error(&show(*moment.start())))?;
+        let mut found = self.last_segment_end_before(&span, *moment.start());
+        let mut log = LogReader::after(self, found.index);
         while let Some((_, segment)) = log.next().await? {
-            for entry in segment.entries.iter().map(|it| &it.entry) {
-                match time_of(entry) {
-                    // The first entry of a leader has no time, and must not take that of the entry before.
-                    0 => {}
-                    // As in `core`, the time advances even if that of the entry is behind.
-                    time_us if time_us.max(found.1 + 1) > *moment.end() => return Ok(found),
-                    time_us => found = (entry.position.index, time_us.max(found.1 + 1)),
+            for committed in &segment.entries {
+                let entry_time_us = time_of(&committed.entry);
+                if entry_time_us == 0 {
+                    // The first entry of a leader has no time, and must not inherit that of the entry before.
+                    continue;
                 }
+                // As in `core`, the time advances even if the entry's own time is behind.
+                let time_us = entry_time_us.max(found.time_us + 1);
+                if time_us > *moment.end() {
+                    return Ok(found);
+                }
+                found = TimedEntry { index: committed.entry.position.index, time_us };
             }
         }
         Ok(found)
     }
 
-    /// Returns the parts of the spans from `time_us` on, as the entry before each part and its last one.
-    pub(crate) async fn since(&self, time_us: u64) -> Result<Vec<(u64, u64)>> {
-        self.newest()?;
-        let mut parts = Vec::new();
-        let spans = self.catalog.spans();
-        let earlier = spans.iter().rfind(|span| span.to_us < time_us);
-        for span in spans.iter().filter(|span| span.to_us >= time_us) {
-            if let Some(earlier) = earlier.filter(|_| parts.is_empty() && span.from_us > time_us) {
-                // The time is in a gap. An empty part before it shows this.
-                parts.push((earlier.last, earlier.last));
+    /// Returns the end of the span's last segment before `time_us`, or else the start of the span. This needs only
+    /// the names of the segments.
+    fn last_segment_end_before(&self, span: &Span, time_us: u64) -> TimedEntry {
+        let mut found = TimedEntry { index: span.first, time_us: span.from_us };
+        for (segment, _) in self.catalog.segments_after(span.first) {
+            if segment.last > span.last || segment.time_us >= time_us {
+                break;
             }
-            let before = match time_us.checked_sub(1).filter(|before| *before >= span.from_us) {
-                Some(before) => self.entry_at(&(before..=before)).await?,
-                None => span.first,
-            };
-            parts.push((before, span.last));
+            found = found.max(TimedEntry { index: segment.last, time_us: segment.time_us });
         }
-        Ok(parts)
+        found
+    }
+
+    /// Returns the entries from `time_us` on, as one range for each span.
+    pub(crate) async fn ranges_since(&self, time_us: u64) -> Result<Vec<ReplayRange>> {
+        // Fails if the newest entries are missing.
+        self.newest()?;
+        let spans = self.catalog.spans();
+        let earlier_span = spans.iter().rfind(|span| span.to_us < time_us);
+        let mut ranges = Vec::new();
+        for span in spans.iter().filter(|span| span.to_us >= time_us) {
+            let is_after_gap = ranges.is_empty() && span.from_us > time_us;
+            if is_after_gap && let Some(earlier) = earlier_span {
+                // `time_us` falls into a gap. An empty range at the start of the gap tells the caller so.
+                ranges.push(ReplayRange { after: earlier.last, last: earlier.last });
+            }
+            let after = if time_us > span.from_us {
+                let just_before_us = time_us - 1;
+                self.entry_at(&(just_before_us..=just_before_us)).await?
+            } else {
+                span.first
+            };
+            ranges.push(ReplayRange { after, last: span.last });
+        }
+        Ok(ranges)
     }
 
     /// Returns the snapshots from which the state at `index` can be rebuilt, newest first. There is at least one.
     pub(crate) fn snapshots_for(&self, index: u64) -> Result<Vec<SnapshotName>> {
         let spans = self.catalog.spans();
         if let Some(span) = spans.iter().find(|span| (span.first..=span.last).contains(&index)) {
-            let snapshots = self.catalog.snapshots.iter().rev().copied();
-            return Ok(snapshots
-                .filter(|it| (span.first..=index).contains(&it.upload.index))
-                .collect());
+            let is_usable =
+                |snapshot: &SnapshotName| (span.first..=index).contains(&snapshot.upload.index);
+            return Ok(self.catalog.snapshots.iter().rev().copied().filter(is_usable).collect());
         }
-        if spans.last().is_none_or(|span| span.last < index) {
+        let is_after_all_spans = spans.last().is_none_or(|span| span.last < index);
+        if is_after_all_spans {
+            // If the newest entries are missing, that is the better explanation.
             self.newest()?;
         }
-        Err(self.lacks(&format!("entry {index}")))
+        Err(self.no_state_error(&format!("entry {index}")))
     }
 
     pub(crate) async fn read(&self, name: Name) -> Result<Object> {
         Object::read(self.store, self.timeline, name).await
     }
 
+    /// Decrypts and decompresses a frame of the object `name`.
     pub(crate) fn open(&self, name: Name, frame: &Frame) -> Result<Bytes> {
         frame.open(self.keys, &name.path(self.timeline))
     }
@@ -162,7 +220,7 @@ impl Archive<'_> {
         Error::damaged(name.path(self.timeline), problem)
     }
 
-    fn without_snapshot(&self) -> Error {
+    fn no_snapshot_error(&self) -> Error {
         match self.catalog.missing_part() {
             Some(part) => Error::missing(part.path(self.timeline)),
             None => {
@@ -171,17 +229,21 @@ impl Archive<'_> {
         }
     }
 
-    fn lacks(&self, what: &str) -> Error {
-        let describe = |span: &Span| {
-            let (from, to) = (show(span.from_us), show(self.complete_until(span)));
-            format!("\n  entries {} to {}, from {from} to {to}", span.first, span.last)
-        };
-        match self.catalog.spans().iter().map(describe).collect::<String>() {
-            spans if spans.is_empty() => self.without_snapshot(),
-            spans => Error::Incomplete(format!(
-                "the archive lacks the state at {what}; in timeline {}, it has{spans}",
-                self.timeline
-            )),
+    /// Returns the error for a time or entry that no span contains. It lists the spans.
+    fn no_state_error(&self, wanted: &str) -> Error {
+        let spans = self.catalog.spans();
+        if spans.is_empty() {
+            return self.no_snapshot_error();
         }
+        let mut text = format!(
+            "the archive lacks the state at {wanted}; in timeline {}, it has",
+            self.timeline
+        );
+        for span in &spans {
+            let from = show(span.from_us);
+            let to = show(self.complete_until(span));
+            text += &format!("\n  entries {} to {}, from {from} to {to}", span.first, span.last);
+        }
+        Error::Incomplete(text)
     }
 }

@@ -1,19 +1,22 @@
-//! The objects of one timeline, and the entries that can be restored from them.
+//! The list of one timeline's objects. Their names alone tell which entries can be restored, so nothing here reads
+//! an object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::names::{Name, SegmentName, SnapshotName, Upload};
 
-/// Segments may overlap, because two copiers may run, and because merged ones are deleted later.
+/// The objects of one timeline.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    /// With their lengths in bytes.
+    /// The size in bytes of each segment. Segments may overlap: two copiers may run at once, and the sources of a
+    /// merged segment are deleted later.
     pub(crate) segments: BTreeMap<SegmentName, u64>,
-    /// With their lengths in bytes. Includes the parts of unfinished uploads.
+    /// The size in bytes of each part of a snapshot, by upload and part number. Includes unfinished uploads.
     pub(crate) parts: BTreeMap<(Upload, u64), u64>,
+    /// Snapshots that have all their parts.
     pub(crate) snapshots: BTreeSet<SnapshotName>,
-    /// Snapshots that were complete, with the number of a part that is missing now. They restore nothing.
+    /// Snapshots that have lost a part, each with the number of the first missing part. They cannot be restored.
     pub(crate) broken: BTreeMap<SnapshotName, u64>,
 }
 
@@ -22,45 +25,78 @@ pub struct Catalog {
 pub struct Span {
     /// Index of the first snapshot.
     pub first: u64,
+    /// Index of the last entry.
     pub last: u64,
-    /// Replicated times, in microseconds since the Unix epoch.
+    /// Replicated times of `first` and `last`, in microseconds since the Unix epoch.
     pub from_us: u64,
     pub to_us: u64,
+    /// Number of snapshots in the span.
     pub snapshots: u64,
     pub bytes: u64,
 }
 
+impl Span {
+    fn starting_at(snapshot: &SnapshotName) -> Self {
+        Self {
+            first: snapshot.upload.index,
+            last: snapshot.upload.index,
+            from_us: snapshot.time_us,
+            to_us: snapshot.time_us,
+            snapshots: 0,
+            bytes: 0,
+        }
+    }
+}
+
 impl Catalog {
-    /// Sorts the snapshots into those that have all their parts, and the others.
+    /// Sorts all snapshots into `snapshots` and `broken` again. Call this after a listing.
     pub(crate) fn find_broken(&mut self) {
-        self.snapshots.extend(std::mem::take(&mut self.broken).into_keys());
-        self.snapshots.retain(|snapshot| {
+        let mut all = std::mem::take(&mut self.snapshots);
+        all.extend(std::mem::take(&mut self.broken).into_keys());
+        for snapshot in all {
             let is_missing = |number: &u64| !self.parts.contains_key(&(snapshot.upload, *number));
-            let missing = (0..snapshot.parts).find(is_missing);
-            self.broken.extend(missing.map(|number| (*snapshot, number)));
-            missing.is_none()
-        });
+            let first_missing = (0..snapshot.parts).find(is_missing);
+            if let Some(number) = first_missing {
+                self.broken.insert(snapshot, number);
+            } else {
+                self.snapshots.insert(snapshot);
+            }
+        }
     }
 
-    /// Returns a missing part of the newest snapshot.
+    /// Returns a missing part of the newest snapshot, if that snapshot is broken.
     pub(crate) fn missing_part(&self) -> Option<Name> {
         let (broken, number) = self.broken.last_key_value()?;
-        let is_newest = self.snapshots.last().is_none_or(|it| it.upload < broken.upload);
-        is_newest.then_some(Name::Part(broken.upload, *number))
+        let is_superseded =
+            self.snapshots.last().is_some_and(|whole| whole.upload >= broken.upload);
+        if is_superseded {
+            return None;
+        }
+        Some(Name::Part(broken.upload, *number))
     }
 
     pub(crate) fn add(&mut self, name: Name, bytes: u64) {
         match name {
-            Name::Segment(segment) => drop(self.segments.insert(segment, bytes)),
-            Name::Part(upload, number) => drop(self.parts.insert((upload, number), bytes)),
-            Name::Snapshot(snapshot) => drop(self.snapshots.insert(snapshot)),
+            Name::Segment(segment) => {
+                self.segments.insert(segment, bytes);
+            }
+            Name::Part(upload, number) => {
+                self.parts.insert((upload, number), bytes);
+            }
+            Name::Snapshot(snapshot) => {
+                self.snapshots.insert(snapshot);
+            }
         }
     }
 
     pub(crate) fn remove(&mut self, name: Name) {
         match name {
-            Name::Segment(segment) => drop(self.segments.remove(&segment)),
-            Name::Part(upload, number) => drop(self.parts.remove(&(upload, number))),
+            Name::Segment(segment) => {
+                self.segments.remove(&segment);
+            }
+            Name::Part(upload, number) => {
+                self.parts.remove(&(upload, number));
+            }
             Name::Snapshot(snapshot) => {
                 self.snapshots.remove(&snapshot);
                 self.broken.remove(&snapshot);
@@ -73,14 +109,16 @@ impl Catalog {
         let mut spans: Vec<Span> = Vec::new();
         let mut segments = self.segments.iter().peekable();
         for snapshot in &self.snapshots {
-            let (index, time_us) = (snapshot.upload.index, snapshot.time_us);
-            let (first, last, from_us, to_us) = (index, index, time_us, time_us);
-            let new = Span { first, last, from_us, to_us, snapshots: 0, bytes: 0 };
-            let mut span = spans.pop_if(|span| index <= span.last).unwrap_or(new);
-            span.to_us = span.to_us.max(time_us);
+            // The snapshot joins the previous span if the log of that span reaches it.
+            let previous = spans.pop_if(|span| snapshot.upload.index <= span.last);
+            let mut span = previous.unwrap_or_else(|| Span::starting_at(snapshot));
+            span.to_us = span.to_us.max(snapshot.time_us);
             span.snapshots += 1;
             span.bytes += self.bytes_of(snapshot);
-            while let Some((segment, bytes)) = segments.next_if(|it| it.0.first <= span.last + 1) {
+            // Extend the span up to the next gap in the log.
+            while let Some((segment, bytes)) =
+                segments.next_if(|(segment, _)| segment.first <= span.last + 1)
+            {
                 span.last = span.last.max(segment.last);
                 span.to_us = span.to_us.max(segment.time_us);
                 span.bytes += bytes;
@@ -90,29 +128,44 @@ impl Catalog {
         spans
     }
 
-    /// Returns the index of the last entry that any object has.
-    pub(crate) fn end(&self) -> Option<u64> {
-        let snapshots = self.snapshots.iter().map(|snapshot| snapshot.upload.index);
-        self.segments.keys().map(|segment| segment.last).chain(snapshots).max()
+    pub(crate) fn newest_span(&self) -> Option<Span> {
+        self.spans().pop()
     }
 
-    /// Returns the entries in `promised` that cannot be restored. A gap includes the entry of the snapshot after
-    /// it, which is missing even though its state can be restored.
+    /// Returns the index of the oldest snapshot.
+    pub(crate) fn start(&self) -> Option<u64> {
+        self.snapshots.first().map(|snapshot| snapshot.upload.index)
+    }
+
+    /// Returns the index of the last entry that any object has.
+    pub(crate) fn end(&self) -> Option<u64> {
+        let segment_ends = self.segments.keys().map(|segment| segment.last);
+        let snapshot_ends = self.snapshots.iter().map(|snapshot| snapshot.upload.index);
+        segment_ends.chain(snapshot_ends).max()
+    }
+
+    /// Returns the entries in `promised` that cannot be restored. A gap includes the entry of the snapshot that ends
+    /// it: this entry is missing, even though the state after it can be restored.
     pub(crate) fn gaps(&self, promised: RangeInclusive<u64>) -> Vec<RangeInclusive<u64>> {
-        let (mut gaps, mut next) = (Vec::new(), *promised.start());
-        for span in self.spans().iter().filter(|span| span.last >= *promised.start()) {
-            if span.first > *promised.start() {
-                gaps.push(next..=span.first);
+        let (first, last) = promised.into_inner();
+        let mut gaps = Vec::new();
+        let mut first_uncovered = first;
+        for span in self.spans().iter().filter(|span| span.last >= first) {
+            if span.first > first {
+                gaps.push(first_uncovered..=span.first);
             }
-            next = span.last + 1;
+            first_uncovered = span.last + 1;
         }
-        gaps.extend(Some(next..=*promised.end()).filter(|rest| !rest.is_empty()));
+        if first_uncovered <= last {
+            gaps.push(first_uncovered..=last);
+        }
         gaps
     }
 
-    /// Returns the newest snapshot that is not later than `time_us`. Later states need nothing before it.
+    /// Returns the newest snapshot that is not later than `time_us`. The states from then on need no older object.
     pub(crate) fn base_for(&self, time_us: u64) -> Option<Upload> {
-        self.snapshots.iter().rfind(|it| it.time_us <= time_us).map(|it| it.upload)
+        let base = self.snapshots.iter().rfind(|snapshot| snapshot.time_us <= time_us)?;
+        Some(base.upload)
     }
 
     pub(crate) fn bytes_of(&self, snapshot: &SnapshotName) -> u64 {
@@ -120,7 +173,7 @@ impl Catalog {
         parts.map(|(_, bytes)| bytes).sum()
     }
 
-    /// Returns the segments that have entries after `index`, by their first entry.
+    /// Returns the segments that have entries after `index`, each with its size, ordered by their first entry.
     pub(crate) fn segments_after(&self, index: u64) -> impl Iterator<Item = (SegmentName, u64)> {
         let segments = self.segments.iter().map(|(segment, bytes)| (*segment, *bytes));
         segments.filter(move |(segment, _)| segment.last > index)
@@ -129,28 +182,43 @@ impl Catalog {
     /// Returns the objects that are needed only for states before the snapshot `base`. Deleting them in
     /// this order never leaves a snapshot without its parts or its log.
     pub(crate) fn before(&self, base: Upload) -> Vec<Name> {
-        let snapshots = self.snapshots.iter().chain(self.broken.keys());
-        let parts = self.parts.keys().filter(|(upload, _)| *upload < base);
-        // The entry of the snapshot stays, because the cluster may have to confirm it.
-        let segments = self.segments.keys().filter(|it| it.last < base.index);
-        (snapshots.filter(|it| it.upload < base).copied().map(Name::Snapshot))
-            .chain(parts.map(|(upload, number)| Name::Part(*upload, *number)))
-            .chain(segments.copied().map(Name::Segment))
-            .collect()
+        let mut names = Vec::new();
+        for snapshot in self.snapshots.iter().chain(self.broken.keys()) {
+            if snapshot.upload < base {
+                names.push(Name::Snapshot(*snapshot));
+            }
+        }
+        for &(upload, number) in self.parts.keys() {
+            if upload < base {
+                names.push(Name::Part(upload, number));
+            }
+        }
+        for segment in self.segments.keys() {
+            // The segment with the snapshot's own entry stays, because the cluster may have to confirm that entry.
+            if segment.last < base.index {
+                names.push(Name::Segment(*segment));
+            }
+        }
+        names
     }
 }
 
-/// Returns the fewest segments that have the entries after `index`, up to the first gap, with their lengths.
-pub(crate) fn chain(
+/// Returns the fewest segments that have the entries after `index`, each with its size. Stops at the first gap.
+pub(crate) fn shortest_chain(
     segments: &BTreeMap<SegmentName, u64>,
-    mut index: u64,
+    index: u64,
 ) -> impl Iterator<Item = (SegmentName, u64)> {
     let mut segments = segments.iter().peekable();
+    let mut next_entry = index + 1;
     std::iter::from_fn(move || {
-        let next = index + 1;
-        let candidates = std::iter::from_fn(|| segments.next_if(|it| it.0.first <= next));
-        let (name, bytes) = candidates.max_by_key(|it| it.0.last).filter(|it| it.0.last >= next)?;
-        index = name.last;
-        Some((*name, *bytes))
+        // Among the segments that begin early enough, take the one that reaches furthest.
+        let candidates =
+            std::iter::from_fn(|| segments.next_if(|(segment, _)| segment.first <= next_entry));
+        let (segment, bytes) = candidates.max_by_key(|(segment, _)| segment.last)?;
+        if segment.last < next_entry {
+            return None;
+        }
+        next_entry = segment.last + 1;
+        Some((*segment, *bytes))
     })
 }

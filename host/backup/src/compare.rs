@@ -1,7 +1,9 @@
 //! Runs archived commands with a new module, and compares its answers with those that clients got.
 //!
-//! The new module runs on a copy of the state, after its migration. A deployment in the log cannot apply to
-//! this copy, so the comparison starts again with a new copy after each one.
+//! The archive is replayed as usual, which gives the original answers. Each entry is also applied to a copy of the
+//! state in which the new module, the *candidate*, is active. The copy is made at the first command, and the
+//! candidate's migration runs on it. A deployment in the log cannot apply to the copy, so the copy is dropped there,
+//! and made again at the next command.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -29,23 +31,26 @@ pub struct Candidate<'a> {
     pub argument: &'a [u8],
 }
 
+/// A command that the candidate answers differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub origin: Origin,
+    /// The answer that the client got.
     pub was: String,
+    /// The candidate's answer.
     pub would: String,
 }
 
-/// Numbers of commands and new sessions.
+/// Counts of *requests*: the commands and new sessions whose answers reach a client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// There are several ranges if the archive has gaps.
+    /// The entries that were replayed. There are several ranges if the archive has gaps.
     pub searched: Vec<RangeInclusive<u64>>,
     pub compared: u64,
     pub differing: u64,
     /// Answers that only have new fields, which clients ignore.
     pub extended: u64,
-    /// Commands of an earlier module that the new one cannot replace, or during a migration.
+    /// Requests during a migration, or to an earlier module that the candidate cannot replace.
     pub skipped: u64,
 }
 
@@ -61,25 +66,35 @@ pub async fn compare<E: From<Error>>(
     since_us: u64,
     mut show: impl FnMut(Difference) -> Result<(), E>,
 ) -> Result<Summary, E> {
-    // A wrong file is refused at once. The limits of the cluster are checked later, at the activation.
+    // Refuse an invalid file at once. The limits of the cluster are checked later, at the activation.
     let limits = ModuleLimits {
         module_bytes_max: u64::MAX,
         memory_bytes_max: u64::MAX,
         ..ModuleLimits::default()
     };
     host.engine().check(candidate.code, &limits).map_err(|why| Error::NotActivated(why.detail))?;
-    let (cluster, summary) = (archive.timeline.cluster, Summary::default());
-    let mut trial = Trial { host, cluster, candidate, copy: None, refusal: None, summary };
-    for (before, last) in archive.since(since_us).await? {
-        let mut replay = Replay::up_to(archive, host, before).await?;
+    let mut trial = Trial {
+        host,
+        cluster: archive.timeline.cluster,
+        candidate,
+        copy: None,
+        refusal: None,
+        summary: Summary::default(),
+    };
+    for range in archive.ranges_since(since_us).await? {
+        let mut replay = Replay::up_to(archive, host, range.after).await?;
         trial.copy = None;
-        let observe =
-            async |step: Step<'_>| trial.follow(&step).await?.into_iter().try_for_each(&mut show);
-        replay.follow_to(last, observe).await?;
-        trial.summary.searched.push(before + 1..=last);
+        let observe = async |step: Step<'_>| {
+            for difference in trial.follow(&step).await? {
+                show(difference)?;
+            }
+            Ok::<(), E>(())
+        };
+        replay.follow_to(range.last, observe).await?;
+        trial.summary.searched.push(range.entries());
     }
     match trial.refusal {
-        Some((_, why)) => Err(Error::NotActivated(why).into()),
+        Some(refusal) => Err(Error::NotActivated(refusal.reason).into()),
         None => Ok(trial.summary),
     }
 }
@@ -88,35 +103,48 @@ struct Trial<'a> {
     host: &'a dyn Host,
     cluster: ClusterId,
     candidate: Candidate<'a>,
-    /// A copy of the state in which the candidate has replaced the active module.
-    copy: Option<(Scratch, Comparison)>,
-    /// The module that the candidate could not replace at the last attempt, and the reason.
-    refusal: Option<(ModuleHash, String)>,
+    copy: Option<CandidateState>,
+    /// Set if the last attempt to activate the candidate has failed.
+    refusal: Option<Refusal>,
     summary: Summary,
 }
 
+/// A copy of the state in which the candidate has replaced the active module.
+struct CandidateState {
+    scratch: Scratch,
+    comparison: Comparison,
+}
+
+struct Refusal {
+    /// The module that the candidate could not replace.
+    module: ModuleHash,
+    reason: String,
+}
+
 impl Trial<'_> {
-    /// Applies an entry to the copy too.
+    /// Applies the entry of `step` to the copy too, and returns the answers that differ.
     async fn follow(&mut self, step: &Step<'_>) -> Result<Vec<Difference>> {
-        let mut differences = Vec::new();
         if Entry::may_activate_module(step.content) {
             self.copy = None;
-            return Ok(differences);
+            return Ok(Vec::new());
         }
         let mut entry = Entry::decode(step.content).map_err(Error::fault)?;
-        let requests = entry.operations.iter().filter(|it| is_request(it)).count() as u64;
+        let requests =
+            entry.operations.iter().filter(|operation| is_request(operation)).count() as u64;
         if self.copy.is_none() && requests > 0 {
             self.make_copy(step).await?;
         }
-        let Some((copy, comparison)) = &self.copy else {
+        let Some(CandidateState { scratch, comparison }) = &self.copy else {
             self.summary.skipped += requests;
-            return Ok(differences);
+            return Ok(Vec::new());
         };
         let engine = self.host.engine();
         comparison.address(&mut entry);
-        let would = copy.apply(engine, step.result.index, &entry, step.skips)?.results;
-        copy.state.wait_for_capacity().await?;
+        let would = scratch.apply(engine, step.result.index, &entry, step.skips)?.results;
+        scratch.state.wait_for_capacity().await?;
         self.summary.compared += requests;
+
+        let mut differences = Vec::new();
         for found in comparison.differences(&entry, &step.result.results, &would) {
             if found.is_extended {
                 self.summary.extended += 1;
@@ -137,30 +165,44 @@ impl Trial<'_> {
 
     /// Activates the candidate on a copy of the state before `step`, if that is possible.
     async fn make_copy(&mut self, step: &Step<'_>) -> Result<()> {
-        let Some(replaced) = query::active_module(&**step.before)? else { return Ok(()) };
-        let was_refused = self.refusal.as_ref().is_some_and(|(hash, _)| *hash == replaced.hash);
+        let Some(active) = query::active_module(&**step.before)? else { return Ok(()) };
+        let was_refused =
+            self.refusal.as_ref().is_some_and(|refusal| refusal.module == active.hash);
         if was_refused || query::migration(&**step.before)?.is_some() {
             return Ok(());
         }
-        let copy = Scratch::new(self.host, self.cluster)?;
-        copy.copy_from(step.scratch).await?;
+        let scratch = Scratch::new(self.host, self.cluster)?;
+        scratch.copy_from(step.scratch).await?;
         let hash = stored_modules::hash_of(self.candidate.code);
-        if hash != replaced.hash {
-            copy.store_module(hash, self.candidate.code);
-            let (expected, argument) = (Some(replaced.hash), self.candidate.argument.to_vec());
-            let mut activation =
-                Activation::new(&copy, Operation::Activate { expected, hash, argument })?;
-            while activation.step(self.host.engine(), [0; 16])? && activation.failure.is_none() {
-                copy.state.wait_for_capacity().await?;
-            }
-            if let Some(why) = &activation.failure {
-                self.refusal = Some((replaced.hash, explain(why, &replaced.manifest)));
-                return Ok(());
-            }
+        if hash != active.hash
+            && let Some(failure) = self.activate(&scratch, hash, active.hash).await?
+        {
+            let reason = explain(&failure, &active.manifest);
+            self.refusal = Some(Refusal { module: active.hash, reason });
+            return Ok(());
         }
-        let comparison = Comparison::new(&**step.before, &*copy.view(), hash)?;
-        (self.copy, self.refusal) = (Some((copy, comparison)), None);
+        let comparison = Comparison::new(&**step.before, &*scratch.view(), hash)?;
+        self.copy = Some(CandidateState { scratch, comparison });
+        self.refusal = None;
         Ok(())
+    }
+
+    /// Activates the candidate, whose hash is `hash`, with all steps of its migration. Returns the failure, if any.
+    async fn activate(
+        &self,
+        scratch: &Scratch,
+        hash: ModuleHash,
+        replaced: ModuleHash,
+    ) -> Result<Option<NotActivated>> {
+        scratch.store_module(hash, self.candidate.code);
+        let argument = self.candidate.argument.to_vec();
+        let operation = Operation::Activate { expected: Some(replaced), hash, argument };
+        let mut activation = Activation::new(scratch, operation)?;
+        let seed = [0; 16];
+        while activation.step(self.host.engine(), seed)? && activation.failure.is_none() {
+            scratch.state.wait_for_capacity().await?;
+        }
+        Ok(activation.failure)
     }
 }
 
@@ -184,7 +226,7 @@ impl TrialState for Scratch {
         self.state.view()
     }
 
-    /// The copy stays at the position at which it was made, since nothing reads that.
+    /// The copy keeps the log position at which it was made, because nothing reads that position.
     fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
         let position = self.state.applied().expect("a snapshot was installed");
         self.state.commit(position, writes.into_iter().collect(), None);

@@ -1,14 +1,18 @@
-//! All timelines of an archive, held against its record. Copiers and readers judge an archive by these rules.
+//! A listing of a whole archive, together with its record.
+//!
+//! The listing says what the archive has, and the record says what it should have. Copiers and readers both use the
+//! rules in this file to decide which objects the retention still needs, and which entries are lost.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
-use crate::error::{Error, Result};
-use crate::names::{FENCE, Name, TimelineId, Upload};
+use crate::error::{Error, Result, StoreAction};
+use crate::names::{ClusterId, FENCE, Name, TimelineId, Upload};
 use crate::record::{self, ACCEPTED, Promise, RECORD, Record};
 use crate::store::Store;
 
@@ -18,10 +22,18 @@ pub(crate) struct Contents {
     pub(crate) record: Record,
     /// Set if the record is damaged, or is missing although a copier has written one.
     pub(crate) record_damage: Option<Error>,
+    /// The losses that an operator has accepted.
     accepted: Vec<Loss>,
 }
 
-/// Entries that the archive should have, and cannot restore.
+/// The time during which a copier followed a timeline, in microseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Period {
+    pub(crate) since_us: u64,
+    pub(crate) until_us: u64,
+}
+
+/// Entries that the archive should have, but cannot restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     pub timeline: TimelineId,
@@ -32,6 +44,12 @@ pub struct Loss {
     pub is_accepted: bool,
 }
 
+impl Loss {
+    fn contains(&self, other: &Self) -> bool {
+        self.timeline == other.timeline && self.first <= other.first && other.last <= self.last
+    }
+}
+
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { timeline, first, last, .. } = self;
@@ -40,31 +58,44 @@ impl fmt::Display for Loss {
 }
 
 impl Contents {
-    /// Reads the record, and then the names of all objects. So the list has all that the record promises.
+    /// Reads the record, and then lists the objects. In this order, the listing has everything that the record
+    /// promises, even while a copier is writing.
     pub(crate) async fn read(store: &dyn Store) -> Result<Self> {
-        let (mut contents, mut has_accepted) = (Self::default(), false);
+        let mut contents = Self::default();
         match record::load(store, RECORD).await {
             Ok(record) => contents.record = record,
             Err(error @ Error::Damaged { .. }) => contents.record_damage = Some(error),
             Err(error) => return Err(error),
         }
+
+        let mut has_accepted_losses = false;
         let mut add = |path: &str, bytes| match Name::parse(path) {
             Some((_, FENCE)) => {}
             Some((timeline, name)) => {
                 contents.catalogs.entry(timeline).or_default().add(name, bytes)
             }
-            None => has_accepted |= path == ACCEPTED,
+            None => has_accepted_losses |= path == ACCEPTED,
         };
-        store.list(&mut add).await.map_err(|error| Error::store("list", "the archive", error))?;
+        let listed = store.list(&mut add).await;
+        listed.map_err(|error| Error::store(StoreAction::List, "the archive", error))?;
         contents.catalogs.values_mut().for_each(Catalog::find_broken);
-        let mut snapshots = contents.catalogs.values().flat_map(|catalog| &catalog.snapshots);
-        let is_format_1 = snapshots.all(|snapshot| snapshot.upload.id <= u64::from(u32::MAX));
-        contents.record_damage.take_if(|error| error.is_missing() && is_format_1);
-        if has_accepted {
+
+        let lacks_record = contents.record_damage.as_ref().is_some_and(Error::is_missing);
+        if lacks_record && contents.is_format_1() {
+            // Format 1 has no record.
+            contents.record_damage = None;
+        }
+        if has_accepted_losses {
             // If this fails, the losses raise their alarm again.
             contents.accepted = record::load(store, ACCEPTED).await.unwrap_or_default();
         }
         Ok(contents)
+    }
+
+    /// Returns true if no snapshot was written in a format after 1. This includes an empty archive.
+    fn is_format_1(&self) -> bool {
+        let mut snapshots = self.catalogs.values().flat_map(|catalog| &catalog.snapshots);
+        snapshots.all(|snapshot| snapshot.upload.id <= u64::from(u32::MAX))
     }
 
     pub(crate) fn catalog(&self, timeline: TimelineId) -> &Catalog {
@@ -79,70 +110,124 @@ impl Contents {
 
     /// Returns the timelines that have objects or a promise, in the order in which they ended.
     pub(crate) fn timelines(&self) -> Vec<TimelineId> {
-        let recorded = self.record.timelines.keys().filter(|it| !self.catalogs.contains_key(*it));
-        let mut timelines: Vec<_> = self.catalogs.keys().chain(recorded).copied().collect();
-        timelines.sort_by_cached_key(|timeline| (self.period(*timeline).1, *timeline));
+        let mut timelines: Vec<TimelineId> = self.catalogs.keys().copied().collect();
+        for timeline in self.record.timelines.keys() {
+            if !self.catalogs.contains_key(timeline) {
+                timelines.push(*timeline);
+            }
+        }
+        timelines.sort_by_cached_key(|timeline| (self.period(*timeline).until_us, *timeline));
         timelines
     }
 
-    /// Returns true if the timeline could be restored at some time.
+    /// Returns true if the timeline has or had a snapshot, so that it could be restored at some time.
     pub(crate) fn has_begun(&self, timeline: TimelineId) -> bool {
         self.promise(timeline).first.is_some() || !self.catalog(timeline).snapshots.is_empty()
     }
 
-    /// Returns the time in which the timeline was copied. Until that is recorded, its objects tell.
-    pub(crate) fn period(&self, timeline: TimelineId) -> (u64, u64) {
-        let (promise, catalog) = (self.promise(timeline), self.catalog(timeline));
+    /// Returns the timelines that [have begun](Self::has_begun), in the order in which they ended.
+    pub(crate) fn begun_timelines(&self) -> Vec<TimelineId> {
+        let mut timelines = self.timelines();
+        timelines.retain(|timeline| self.has_begun(*timeline));
+        timelines
+    }
+
+    /// Returns the timeline that a copier followed last.
+    pub(crate) fn last_copied(&self) -> Option<TimelineId> {
+        self.begun_timelines().pop()
+    }
+
+    /// Returns the cluster's timeline with the highest number.
+    pub(crate) fn newest_of(&self, cluster: ClusterId) -> Option<TimelineId> {
+        self.timelines().into_iter().filter(|timeline| timeline.cluster == cluster).max()
+    }
+
+    /// Returns the recorded period of the timeline. If none is recorded yet, estimates it from the objects.
+    pub(crate) fn period(&self, timeline: TimelineId) -> Period {
+        let promise = self.promise(timeline);
         if promise.since_us > 0 {
-            return (promise.since_us, promise.until_us);
+            return Period { since_us: promise.since_us, until_us: promise.until_us };
         }
+        let catalog = self.catalog(timeline);
         // A restored cluster begins with a time from the past. In format 2, the id is the time of the upload.
-        let times = catalog.snapshots.iter().map(|it| it.time_us.max(it.upload.id));
-        let last = times.clone().chain(catalog.segments.keys().map(|it| it.time_us)).max();
-        (times.min().unwrap_or(0), last.unwrap_or(0))
+        let snapshot_times =
+            catalog.snapshots.iter().map(|snapshot| snapshot.time_us.max(snapshot.upload.id));
+        let segment_times = catalog.segments.keys().map(|segment| segment.time_us);
+        Period {
+            since_us: snapshot_times.clone().min().unwrap_or(0),
+            until_us: snapshot_times.chain(segment_times).max().unwrap_or(0),
+        }
     }
 
-    /// Returns the promises of the timelines that began after this one had ended.
-    fn successors(&self, timeline: TimelineId) -> impl Iterator<Item = &Promise> {
-        let (_, until_us) = self.period(timeline);
-        self.record.timelines.values().filter(move |other| other.since_us > until_us)
-    }
-
-    /// Returns the oldest snapshot that the retention needs.
-    pub(crate) fn base(&self, timeline: TimelineId) -> Option<Upload> {
-        let keeps = self.successors(timeline).filter_map(|successor| successor.keep_us);
-        let keep_us = keeps.fold(self.promise(timeline).keep_us?, u64::max);
-        self.catalog(timeline).base_for(self.record.clock_us.checked_sub(keep_us)?)
-    }
-
-    /// Returns true if a successor has covered the whole retention. Until then, an operator may find that the
-    /// wrong state was restored, however old it is.
-    pub(crate) fn is_expired(&self, timeline: TimelineId) -> bool {
-        let keeps = self.successors(timeline).filter_map(|successor| successor.keep_us);
-        let keep_us = keeps.chain(self.promise(timeline).keep_us).max().unwrap_or(u64::MAX);
-        let age = |successor: &Promise| self.record.clock_us.saturating_sub(successor.since_us);
-        self.successors(timeline).any(|it| it.keep_us.is_some() && age(it) >= keep_us)
+    /// Returns the earliest time at which the timeline's data is known to have existed.
+    pub(crate) fn earliest_time_us(&self, timeline: TimelineId) -> u64 {
+        match self.catalog(timeline).snapshots.first() {
+            Some(oldest) => oldest.time_us,
+            None => self.period(timeline).since_us,
+        }
     }
 
     /// Returns the last entry that the timeline has, or had.
     pub(crate) fn end(&self, timeline: TimelineId) -> Option<u64> {
-        self.catalog(timeline).end().max(self.promise(timeline).tip.map(|tip| tip.last))
+        let promised_end = self.promise(timeline).tip.map(|tip| tip.last);
+        self.catalog(timeline).end().max(promised_end)
     }
 
-    /// Returns all that is missing, unless the retention explains it.
+    /// Returns the promises of the timelines that began after `timeline` had ended.
+    fn successors(&self, timeline: TimelineId) -> impl Iterator<Item = &Promise> {
+        let ended_us = self.period(timeline).until_us;
+        self.record.timelines.values().filter(move |other| other.since_us > ended_us)
+    }
+
+    /// Returns the longest retention among the timeline and its successors.
+    fn longest_retention_us(&self, timeline: TimelineId) -> Option<u64> {
+        let of_successors = self.successors(timeline).filter_map(|successor| successor.keep_us);
+        of_successors.max().max(self.promise(timeline).keep_us)
+    }
+
+    /// Returns the oldest snapshot that the retention needs, or `None` if it needs all objects.
+    pub(crate) fn base(&self, timeline: TimelineId) -> Option<Upload> {
+        // A timeline without a retention of its own keeps everything.
+        self.promise(timeline).keep_us?;
+        let keep_us = self.longest_retention_us(timeline)?;
+        let keep_since_us = self.record.clock_us.checked_sub(keep_us)?;
+        self.catalog(timeline).base_for(keep_since_us)
+    }
+
+    /// Returns true if a successor is as old as the retention, so that the whole timeline can be deleted. Until then,
+    /// an operator may find that the wrong state was restored, however old the timeline is.
+    pub(crate) fn is_expired(&self, timeline: TimelineId) -> bool {
+        let Some(keep_us) = self.longest_retention_us(timeline) else { return false };
+        self.successors(timeline).any(|successor| {
+            let age_us = self.record.clock_us.saturating_sub(successor.since_us);
+            successor.keep_us.is_some() && age_us >= keep_us
+        })
+    }
+
+    /// Returns the entries whose states the timeline should be able to restore.
+    fn required_entries(&self, timeline: TimelineId) -> Option<RangeInclusive<u64>> {
+        if self.is_expired(timeline) {
+            return None;
+        }
+        let oldest_snapshot = self.catalog(timeline).start();
+        let mut first = self.promise(timeline).first.or(oldest_snapshot)?;
+        if let Some(base) = self.base(timeline) {
+            first = first.max(base.index);
+        }
+        let last = self.end(timeline).unwrap_or(0).max(first);
+        Some(first..=last)
+    }
+
+    /// Returns the missing entries that the retention does not explain.
     pub(crate) fn losses(&self) -> Vec<Loss> {
         let mut losses = Vec::new();
-        for timeline in self.timelines().into_iter().filter(|it| !self.is_expired(*it)) {
-            let catalog = self.catalog(timeline);
-            let oldest = catalog.snapshots.first().map(|snapshot| snapshot.upload.index);
-            let Some(first) = self.promise(timeline).first.or(oldest) else { continue };
-            let first = first.max(self.base(timeline).map_or(0, |base| base.index));
-            for gap in catalog.gaps(first..=self.end(timeline).unwrap_or(0).max(first)) {
+        for timeline in self.timelines() {
+            let Some(required) = self.required_entries(timeline) else { continue };
+            for gap in self.catalog(timeline).gaps(required) {
                 let (first, last) = gap.into_inner();
-                let covers =
-                    |it: &Loss| it.timeline == timeline && it.first <= first && last <= it.last;
-                let is_accepted = self.accepted.iter().any(covers);
-                losses.push(Loss { timeline, first, last, is_accepted });
+                let loss = Loss { timeline, first, last, is_accepted: false };
+                let is_accepted = self.accepted.iter().any(|accepted| accepted.contains(&loss));
+                losses.push(Loss { is_accepted, ..loss });
             }
         }
         losses

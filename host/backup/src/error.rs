@@ -1,25 +1,23 @@
-//! The errors of this crate.
+//! The errors of copying and reading an archive. The CLI maps each variant to a slug and an exit code.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io;
 
 use quorate_core::state::Fault;
-
-const MISSING: &str = "it is missing";
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot {action} {object}: {error}")]
-    Store { action: &'static str, object: String, error: io::Error },
-    /// An object is missing, damaged, or belongs to another cluster.
+    Store { action: StoreAction, object: String, error: io::Error },
+    /// An object is missing, damaged, or belongs to a different cluster.
     #[error("{object}: {problem}")]
-    Damaged { object: String, problem: String },
-    /// The archive is sound, but does not have a time or an entry.
+    Damaged { object: String, problem: String, is_missing: bool },
+    /// The archive is intact, but does not have the requested time or entry.
     #[error("{0}")]
     Incomplete(String),
-    /// The archive lacks entries that it has promised.
+    /// The archive lacks entries that its record promises.
     #[error("{0}")]
     Lost(String),
     /// The archive is encrypted, and no key fits.
@@ -34,25 +32,50 @@ pub enum Error {
     /// The module of a comparison cannot replace the active one.
     #[error("the module cannot be activated: {0}")]
     NotActivated(String),
-    /// This host failed.
+    /// This machine failed.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
 
+/// The request to a [`Store`](crate::Store) that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreAction {
+    List,
+    Read,
+    Write,
+    Delete,
+}
+
+impl Display for StoreAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::List => "list",
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Delete => "delete",
+        })
+    }
+}
+
 impl Error {
     pub(crate) fn damaged(object: impl Display, problem: impl Display) -> Self {
-        Self::Damaged { object: object.to_string(), problem: problem.to_string() }
+        Self::Damaged {
+            object: object.to_string(),
+            problem: problem.to_string(),
+            is_missing: false,
+        }
     }
 
     pub(crate) fn missing(object: impl Display) -> Self {
-        Self::damaged(object, MISSING)
+        let problem = "it is missing".to_owned();
+        Self::Damaged { object: object.to_string(), problem, is_missing: true }
     }
 
     pub(crate) fn is_missing(&self) -> bool {
-        matches!(self, Self::Damaged { problem, .. } if problem == MISSING)
+        matches!(self, Self::Damaged { is_missing: true, .. })
     }
 
-    pub(crate) fn store(action: &'static str, object: &str, error: io::Error) -> Self {
+    pub(crate) fn store(action: StoreAction, object: &str, error: io::Error) -> Self {
         Self::Store { action, object: object.to_owned(), error }
     }
 

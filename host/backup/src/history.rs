@@ -1,7 +1,7 @@
-//! Finds the operations that changed keys of the module.
+//! Finds the operations that changed given keys of the module's data, for `quorate backup history`.
 //!
-//! The result of an entry has only the writes of all its operations together. So an entry that writes a
-//! watched key is applied once more, with modules that read the key before and after each call.
+//! A log entry is a batch of operations, and its result has only their combined writes. To find out which operation
+//! wrote a key, the entry is applied once more, and the key is read before and after each call of the module.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,8 +12,7 @@ use quorate_core::apply::apply_skipping;
 use quorate_core::context::{CallContext, CallError, MODULE_DATA};
 use quorate_core::entry::Entry;
 use quorate_core::module::{
-    CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
-    ModuleReturn, Modules,
+    CallResult, Export, Instance, ModuleReturn, Modules as _, WithInstances,
 };
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, Value};
@@ -28,7 +27,7 @@ use crate::scratch::Host;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub origin: Origin,
-    /// The module's key.
+    /// The key as the module names it, without the prefix that it has in the replicated state.
     pub key: Vec<u8>,
     /// `None` if the key was deleted.
     pub value: Option<Value>,
@@ -48,36 +47,35 @@ pub async fn history<E: From<Error>>(
 ) -> Result<Vec<RangeInclusive<u64>>, E> {
     let state_keys: Vec<_> = keys.iter().map(|key| [&[MODULE_DATA], &key[..]].concat()).collect();
     let mut searched = Vec::new();
-    for (before, last) in archive.since(since_us).await? {
-        let mut replay = Replay::up_to(archive, host, before).await?;
+    for range in archive.ranges_since(since_us).await? {
+        let mut replay = Replay::up_to(archive, host, range.after).await?;
         let observe = async |step: Step<'_>| {
             for key in state_keys.iter().filter(|key| step.result.writes.contains_key(*key)) {
-                changes(&step, key, host.engine())?.into_iter().try_for_each(&mut show)?;
+                for change in changes(&step, key, host.engine())? {
+                    show(change)?;
+                }
             }
             Ok::<(), E>(())
         };
-        replay.follow_to(last, observe).await?;
-        searched.push(before + 1..=last);
+        replay.follow_to(range.last, observe).await?;
+        searched.push(range.entries());
     }
     Ok(searched)
 }
 
-/// Returns the changes of a key that the entry has written.
+/// Returns the changes of a key that the entry has written. `state_key` begins with [`MODULE_DATA`].
 fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Change>> {
     let key = &state_key[1..];
     let operations = Entry::decode(step.content).map_err(Error::fault)?.operations;
-    let mut writes = Writes::new();
-    if operations.len() > 1 {
-        let watch = Arc::new(KeyWatch { key: key.to_vec(), writes: Mutex::default() });
-        let modules = WatchingModules { engine, watch: Arc::clone(&watch) };
-        apply_skipping(step.before, &modules, step.result.index, step.content, step.skips, None)?;
-        writes = std::mem::take(&mut *watch.writes.lock());
-        writes.retain(|position, _| has_effect(&step.result.results[*position as usize]));
+    let writes = if operations.len() > 1 {
+        watch_writes(step, key, engine)?
     } else {
-        // This also finds writes without a call, such as those of a reinstall.
-        writes.insert(0, step.result.writes.get(state_key).cloned().flatten());
-    }
-    let (mut changes, mut current) = (Vec::new(), step.before.get(state_key)?);
+        // The only operation has made all writes. This includes writes without a call, such as those of a reinstall.
+        let value = step.result.writes.get(state_key).cloned().flatten();
+        Writes::from([(0, value)])
+    };
+    let mut changes = Vec::new();
+    let mut current = step.before.get(state_key)?;
     for (position, value) in writes {
         if value != current {
             let origin = Origin::of(step, position, &operations[position as usize], engine)?;
@@ -88,7 +86,21 @@ fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Cha
     Ok(changes)
 }
 
-/// `core` may drop the writes of a successful call, for example if the disks are nearly full.
+/// Applies the entry once more, and returns what each of its operations wrote to `key`.
+fn watch_writes(step: &Step<'_>, key: &[u8], engine: &Engine) -> Result<Writes> {
+    let watch = Arc::new(KeyWatch { key: key.to_vec(), writes: Mutex::default() });
+    let modules = WithInstances::new(engine, |hash, limits| {
+        let instance = engine.instantiate(hash, limits)?;
+        Ok(Box::new(WatchingInstance { instance, watch: Arc::clone(&watch) }))
+    });
+    apply_skipping(step.before, &modules, step.result.index, step.content, step.skips, None)?;
+    let mut writes = std::mem::take(&mut *watch.writes.lock());
+    writes.retain(|position, _| has_effect(&step.result.results[*position as usize]));
+    Ok(writes)
+}
+
+/// Returns false if `core` has dropped the operation's writes. That can happen even after a successful call, for
+/// example if the disks are nearly full.
 fn has_effect(result: &OperationResult) -> bool {
     match result {
         OperationResult::Responded { response, .. } => matches!(response, Response::Success(_)),
@@ -109,40 +121,7 @@ struct KeyWatch {
     writes: Mutex<Writes>,
 }
 
-#[derive(Debug)]
-struct WatchingModules<'a> {
-    engine: &'a Engine,
-    watch: Arc<KeyWatch>,
-}
-
-impl Modules for WatchingModules<'_> {
-    fn load(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        self.engine.load(hash, code, limits)
-    }
-
-    fn is_loaded(&self, hash: ModuleHash) -> bool {
-        self.engine.is_loaded(hash)
-    }
-
-    fn level_max(&self) -> u32 {
-        self.engine.level_max()
-    }
-
-    fn instantiate(
-        &self,
-        hash: ModuleHash,
-        limits: &ModuleLimits,
-    ) -> Result<Box<dyn Instance>, Fault> {
-        let instance = self.engine.instantiate(hash, limits)?;
-        Ok(Box::new(WatchingInstance { instance, watch: Arc::clone(&self.watch) }))
-    }
-}
-
+/// Notes each call that changes the watched key.
 #[derive(Debug)]
 struct WatchingInstance {
     instance: Box<dyn Instance>,
@@ -161,9 +140,10 @@ impl Instance for WatchingInstance {
         let before = context.get(&self.watch.key).map_err(failed)?;
         let result = self.instance.call(export, input, fuel, context)?;
         let after = context.get(&self.watch.key).map_err(failed)?;
-        if let (Ok(ModuleReturn::Success(_)), Some(operation)) =
-            (&result.outcome, context.operation())
+        let has_succeeded = matches!(result.outcome, Ok(ModuleReturn::Success(_)));
+        if has_succeeded
             && after != before
+            && let Some(operation) = context.operation()
         {
             self.watch.writes.lock().insert(operation.position, after);
         }

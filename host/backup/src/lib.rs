@@ -1,8 +1,18 @@
-//! Continuous backup. A [`Copier`] writes a cluster's snapshots and log to a [`Store`]. A [`Reader`] finds a state
-//! in one of its timelines, and a [`Replay`] rebuilds it. [`mod@history`] and [`mod@compare`] watch a replay.
+//! Continuous backup. A [`Copier`] writes a cluster's snapshots and log to a [`Store`]. A [`Reader`] finds a past
+//! state there, and a [`Replay`] rebuilds it. [`mod@history`] and [`mod@compare`] observe a replay.
 //!
-//! The names of the objects say what an archive has, and its record says what it should have. docs/internals/formats.md has
-//! the format.
+//! The crate uses these words:
+//!
+//! - An *archive* is the set of objects (files) in one store.
+//! - A *timeline* is one history of the data. A new one begins when a cluster is restored, or when its disks are
+//!   rolled back. Each timeline has its own directory.
+//! - A *segment* is an object with consecutive log entries. A snapshot is stored as several *parts*.
+//! - A *span* is a snapshot and the entries that follow it without a gap. Every state in a span can be restored.
+//! - The *tip* is a digest of a timeline's last entries. The cluster must confirm it before anything is appended.
+//! - The *record* is one object that says what the archive should contain. It has a *promise* for each timeline.
+//!   The names of the objects say what the archive does contain, and the difference is a *loss*.
+//!
+//! docs/internals/formats.md specifies the format.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -11,6 +21,7 @@ mod catalog;
 pub mod compare;
 mod contents;
 mod copier;
+mod encryption;
 mod error;
 pub mod history;
 mod log_reader;
@@ -21,6 +32,7 @@ mod reader;
 mod record;
 mod replay;
 mod scratch;
+mod source;
 mod store;
 pub mod time;
 mod tip;
@@ -29,13 +41,14 @@ mod verify;
 pub use archive::Archive;
 pub use catalog::{Catalog, Span};
 pub use contents::Loss;
-pub use copier::{Contact, Copier, CopyStatus, NewestEntry, Policy, Source, SourceSnapshot};
-pub use error::{Error, Result};
+pub use copier::{Copier, CopyStatus, NewestEntry, Policy};
+pub use encryption::{Keys, Recipient};
+pub use error::{Error, Result, StoreAction};
 pub use names::{ClusterId, TimelineId};
-pub use object::{Keys, Recipient};
 pub use origin::{Cause, Origin};
 pub use reader::{Point, Reader};
 pub use replay::{Export, Replay, Stage};
 pub use scratch::Host;
+pub use source::{Contact, Source, SourceSnapshot};
 pub use store::{Directory, S3Bucket, Store};
 pub use verify::{Scope, Verified, verify};

@@ -1,5 +1,7 @@
-//! Reads the log of a timeline in order. Fetches segments in parallel, and takes an entry from whichever sound
-//! segment has it.
+//! Reads the log of a timeline in order, and fetches several segments ahead.
+//!
+//! Segments may overlap. If one is damaged or missing, the reader continues with any other that has the next entry.
+//! It fails only if there is none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,22 +9,26 @@ use futures::future::join_all;
 use quorate_storage::segment::Segment;
 
 use crate::archive::Archive;
-use crate::catalog::chain;
+use crate::catalog::shortest_chain;
 use crate::contents::Contents;
 use crate::error::{Error, Result};
 use crate::names::{Name, SegmentName};
 use crate::object::{FULL_OBJECT_BYTES, Frame};
 use crate::store::PARALLEL_REQUESTS;
 
+/// The reader fetches no further segment ahead once it has this many bytes.
+const READ_AHEAD_BYTES: u64 = 2 * FULL_OBJECT_BYTES;
+
 #[derive(Debug)]
 pub(crate) struct LogReader<'a> {
     archive: &'a Archive<'a>,
     /// The last entry that was returned.
     index: u64,
-    /// The segments that may still be needed.
+    /// The segments that may still be needed, with their sizes in bytes.
     segments: BTreeMap<SegmentName, u64>,
+    /// The segments that were found damaged or missing.
     unusable: BTreeSet<SegmentName>,
-    /// The next frames. An error stands for all frames of its segment.
+    /// The frames that were read ahead, each with the name of its segment. An error stands for a whole segment.
     fetched: VecDeque<(SegmentName, Result<Frame>)>,
 }
 
@@ -40,28 +46,29 @@ impl<'a> LogReader<'a> {
                 self.fetch().await;
             }
             let Some((name, frame)) = self.fetched.pop_front() else {
-                return damage.into_iter().next().map_or(Ok(None), |error| Err(self.at_end(error)));
+                return match damage.into_iter().next() {
+                    Some(first_error) => Err(self.with_progress(first_error)),
+                    None => Ok(None),
+                };
             };
-            if frame.as_ref().is_ok_and(|frame| frame.last <= self.index) {
+            let is_already_read = frame.as_ref().is_ok_and(|frame| frame.last <= self.index);
+            if is_already_read {
                 continue;
             }
             match frame.and_then(|frame| self.decode(name, &frame)) {
                 Ok(segment) => {
+                    // A segment that is missing because it was merged is not worth a report.
                     damage.retain(|error| !error.is_missing());
-                    damage.into_iter().for_each(|error| self.archive.pass_over(error));
+                    self.archive.pass_over(damage);
                     self.index = segment.last();
                     return Ok(Some((name, segment)));
                 }
                 Err(error @ Error::Damaged { .. }) => {
                     if error.is_missing() {
                         // A copier may have merged it since the archive was listed.
-                        let contents = Contents::read(self.archive.store).await?;
-                        let catalog = contents.catalog(self.archive.timeline);
-                        self.segments = catalog.segments_after(self.index).collect();
+                        self.list_again().await?;
                     }
-                    self.unusable.insert(name);
-                    self.segments.retain(|name, _| !self.unusable.contains(name));
-                    self.fetched.clear();
+                    self.exclude(name);
                     damage.push(error);
                 }
                 Err(error) => return Err(error),
@@ -69,20 +76,33 @@ impl<'a> LogReader<'a> {
         }
     }
 
+    async fn list_again(&mut self) -> Result<()> {
+        let contents = Contents::read(self.archive.store).await?;
+        let catalog = contents.catalog(self.archive.timeline);
+        self.segments = catalog.segments_after(self.index).collect();
+        Ok(())
+    }
+
+    /// Makes the next fetch find a way without this segment.
+    fn exclude(&mut self, segment: SegmentName) {
+        self.unusable.insert(segment);
+        self.segments.retain(|name, _| !self.unusable.contains(name));
+        self.fetched.clear();
+    }
+
+    /// Reads the next segments in parallel, and queues their frames.
     async fn fetch(&mut self) {
         while self.segments.first_key_value().is_some_and(|(name, _)| name.last <= self.index) {
             self.segments.pop_first();
         }
-        let (archive, mut total) = (self.archive, 0_u64);
-        let names = chain(&self.segments, self.index).take(PARALLEL_REQUESTS).take_while(|it| {
-            total += it.1;
-            total - it.1 < 2 * FULL_OBJECT_BYTES
-        });
-        let reads =
-            names.map(|(name, _)| async move { (name, archive.read(Name::Segment(name)).await) });
+        let archive = self.archive;
+        let reads = self
+            .segments_to_fetch()
+            .into_iter()
+            .map(|name| async move { (name, archive.read(Name::Segment(name)).await) });
         for (name, object) in join_all(reads).await {
             match object {
-                Ok(object) if object.frames.last().is_some_and(|it| it.last == name.last) => {
+                Ok(object) if object.frames.last().is_some_and(|frame| frame.last == name.last) => {
                     self.fetched.extend(object.frames.into_iter().map(|frame| (name, Ok(frame))));
                 }
                 Ok(_) => {
@@ -94,22 +114,39 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// Returns the entries of a frame that are new.
-    fn decode(&self, name: SegmentName, frame: &Frame) -> Result<Segment> {
-        let (archive, name) = (self.archive, Name::Segment(name));
-        let segment = Segment::decode(&archive.open(name, frame)?);
-        let mut segment = segment.map_err(|error| archive.damaged(name, error))?;
-        let (first, last) = (segment.first(), segment.last());
-        if first > self.index + 1 || last != frame.last {
-            return Err(archive.damaged(name, format!("it has the entries {first} to {last}")));
+    fn segments_to_fetch(&self) -> Vec<SegmentName> {
+        let mut names = Vec::new();
+        let mut total_bytes = 0;
+        for (name, bytes) in shortest_chain(&self.segments, self.index).take(PARALLEL_REQUESTS) {
+            if total_bytes >= READ_AHEAD_BYTES {
+                break;
+            }
+            names.push(name);
+            total_bytes += bytes;
         }
-        segment.entries.retain(|it| it.entry.position.index > self.index);
+        names
+    }
+
+    /// Returns the entries of a frame that the caller has not seen yet.
+    fn decode(&self, name: SegmentName, frame: &Frame) -> Result<Segment> {
+        let name = Name::Segment(name);
+        let content = self.archive.open(name, frame)?;
+        let mut segment =
+            Segment::decode(&content).map_err(|error| self.archive.damaged(name, error))?;
+        let first = segment.first();
+        let last = segment.last();
+        if first > self.index + 1 || last != frame.last {
+            return Err(self
+                .archive
+                .damaged(name, format!("it has the entries {first} to {last}")));
+        }
+        segment.entries.retain(|committed| committed.entry.position.index > self.index);
         Ok(segment)
     }
 
-    /// Adds to an error how far the log is sound.
-    fn at_end(&self, error: Error) -> Error {
-        let Error::Damaged { object, problem } = error else { return error };
+    /// Adds to the error of a damaged object how far the log could be read.
+    fn with_progress(&self, error: Error) -> Error {
+        let Error::Damaged { object, problem, .. } = error else { return error };
         Error::damaged(object, format!("{problem}; the log is sound up to entry {}", self.index))
     }
 }

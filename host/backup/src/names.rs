@@ -1,4 +1,4 @@
-//! Names of the objects in an archive.
+//! The names of the objects in an archive. A name describes its object, so a listing shows what can be restored.
 //!
 //! ```text
 //! TIMELINE/log/FIRST-LAST-TIME                      a segment
@@ -6,7 +6,7 @@
 //! TIMELINE/snapshots/INDEX-ID-complete-PARTS-TIME   empty; written after all parts
 //! ```
 //!
-//! Numbers are decimal, with zeros in front so that names sort. TIME is the replicated time of the last entry,
+//! Numbers are decimal, zero-padded so that names sort. TIME is the replicated time of the last entry,
 //! in microseconds since the Unix epoch. ID is the time of the upload with random last digits, so that two uploads
 //! never share an object. In format 1, ID is a random number of 32 bits.
 
@@ -24,7 +24,8 @@ pub struct ClusterId(pub [u8; 16]);
 
 impl ClusterId {
     pub fn parse(text: &str) -> Option<Self> {
-        Some(Self(hex::decode(text).ok()?.try_into().ok()?))
+        let bytes = hex::decode(text).ok()?;
+        Some(Self(bytes.try_into().ok()?))
     }
 }
 
@@ -34,8 +35,8 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// A history of a cluster, with a directory of its own. A restored cluster repeats indexes with other entries,
-/// and so does a cluster whose disks were put back, although it keeps its id.
+/// One history of a cluster, with a directory of its own. A restored cluster reuses indexes for different entries.
+/// So does a cluster whose disks were rolled back, although it keeps its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TimelineId {
@@ -49,11 +50,15 @@ impl TimelineId {
         Self { cluster, number: 1 }
     }
 
-    /// Returns true if `selector` is the start of the cluster's id, perhaps with `-` and this number.
+    /// Returns true if `selector` is a prefix of the cluster's id, optionally followed by `-` and the timeline's number.
     pub fn matches(self, selector: &str) -> bool {
-        let (start, number) = selector.split_once('-').unzip();
-        self.cluster.to_string().starts_with(start.unwrap_or(selector))
-            && number.is_none_or(|number| number.parse() == Ok(self.number))
+        let cluster = self.cluster.to_string();
+        match selector.split_once('-') {
+            Some((prefix, number)) => {
+                cluster.starts_with(prefix) && number.parse() == Ok(self.number)
+            }
+            None => cluster.starts_with(selector),
+        }
     }
 
     pub(crate) fn directory(self) -> String {
@@ -81,13 +86,19 @@ impl TryFrom<String> for TimelineId {
     type Error = &'static str;
 
     fn try_from(directory: String) -> Result<Self, Self::Error> {
+        const INVALID: &str = "not a timeline";
+        // The directory of the first timeline has no number.
         let (cluster, number) = directory.split_once('-').unwrap_or((directory.as_str(), "1"));
-        let number = number.parse::<u32>().ok().filter(|number| (1..u32::MAX).contains(number));
-        let (cluster, number) = ClusterId::parse(cluster).zip(number).ok_or("not a timeline")?;
+        let cluster = ClusterId::parse(cluster).ok_or(INVALID)?;
+        let number: u32 = number.parse().map_err(|_| INVALID)?;
+        if !(1..u32::MAX).contains(&number) {
+            return Err(INVALID);
+        }
         Ok(Self { cluster, number })
     }
 }
 
+/// Names the segment with the entries from `first` to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentName {
     pub(crate) first: u64,
@@ -102,9 +113,11 @@ pub(crate) struct Upload {
     pub(crate) id: u64,
 }
 
+/// Names the empty object that marks an upload as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SnapshotName {
     pub(crate) upload: Upload,
+    /// Number of parts.
     pub(crate) parts: u64,
     pub(crate) time_us: u64,
 }
@@ -112,6 +125,7 @@ pub(crate) struct SnapshotName {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Name {
     Segment(SegmentName),
+    /// A part of a snapshot, with its number. Parts count from 0.
     Part(Upload, u64),
     Snapshot(SnapshotName),
 }
@@ -132,26 +146,50 @@ impl Name {
         }
     }
 
-    /// Returns `None` for a path that [`Name::path`] cannot have returned.
+    /// The inverse of [`Name::path`]. Returns `None` for any other path.
     pub(crate) fn parse(path: &str) -> Option<(TimelineId, Self)> {
         let (timeline, rest) = path.split_once('/')?;
         let (directory, file) = rest.split_once('/')?;
-        // With this limit, the entry after the last one has an index too.
-        let number = |text: &str| text.parse().ok().filter(|number| *number < u64::MAX);
-        let upload = |index, id| Some(Upload { index: number(index)?, id: number(id)? });
-        let name = match (directory, &*file.split('-').collect::<Vec<_>>()) {
-            ("log", &[first, last, time]) if number(first)? <= number(last)? => {
-                let (first, last, time_us) = (number(first)?, number(last)?, number(time)?);
-                Self::Segment(SegmentName { first, last, time_us })
-            }
-            ("snapshots", &[index, id, part]) => Self::Part(upload(index, id)?, number(part)?),
-            ("snapshots", &[index, id, "complete", parts, time]) => {
-                let (upload, parts, time_us) = (upload(index, id)?, number(parts)?, number(time)?);
-                Self::Snapshot(SnapshotName { upload, parts, time_us })
-            }
-            _ => return None,
-        };
         let timeline = TimelineId::try_from(timeline.to_owned()).ok()?;
-        (name.path(timeline) == path).then_some((timeline, name))
+        let name = Self::parse_file(directory, file)?;
+        // Refuses other spellings of the same numbers, such as those with fewer zeros.
+        if name.path(timeline) != path {
+            return None;
+        }
+        Some((timeline, name))
     }
+
+    fn parse_file(directory: &str, file: &str) -> Option<Self> {
+        let fields: Vec<&str> = file.split('-').collect();
+        match (directory, fields.as_slice()) {
+            ("log", &[first, last, time]) => {
+                let first = parse_number(first)?;
+                let last = parse_number(last)?;
+                if first > last {
+                    return None;
+                }
+                Some(Self::Segment(SegmentName { first, last, time_us: parse_number(time)? }))
+            }
+            ("snapshots", &[index, id, part]) => {
+                Some(Self::Part(parse_upload(index, id)?, parse_number(part)?))
+            }
+            ("snapshots", &[index, id, "complete", parts, time]) => {
+                Some(Self::Snapshot(SnapshotName {
+                    upload: parse_upload(index, id)?,
+                    parts: parse_number(parts)?,
+                    time_us: parse_number(time)?,
+                }))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn parse_upload(index: &str, id: &str) -> Option<Upload> {
+    Some(Upload { index: parse_number(index)?, id: parse_number(id)? })
+}
+
+/// Refuses `u64::MAX`, so that the entry after the last one has an index too.
+fn parse_number(text: &str) -> Option<u64> {
+    text.parse::<u64>().ok().filter(|number| *number < u64::MAX)
 }

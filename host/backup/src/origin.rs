@@ -1,12 +1,14 @@
-//! Describes an operation of the log: when it ran, who sent it, and what it asked for.
+//! Describes an operation of the log for people: when it ran, who sent it, and what it asked for. `backup history`
+//! and `backup compare` print this next to each change or difference.
 
 use quorate_admin_api::data::show_value;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
+use quorate_core::module::PayloadKind;
 use quorate_core::query;
 use quorate_core::records::CLIENT_CAPABILITY;
-use quorate_core::state::Fault;
-use quorate_engine::{Engine, PayloadKind};
+use quorate_core::state::{Fault, StateView};
+use quorate_engine::Engine;
 use quorate_trial::PayloadText;
 
 use crate::replay::Step;
@@ -23,10 +25,11 @@ pub struct Origin {
     /// Id of the user, if the operation is a user's command.
     pub user: Option<String>,
     pub cause: Cause,
-    /// The payload of a command, as JSON if possible. Words for other operations.
+    /// The payload of a command, as JSON if possible. For other operations, a short description.
     pub command: String,
 }
 
+/// The kind of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     Command,
@@ -49,6 +52,7 @@ impl Cause {
 }
 
 impl Origin {
+    /// Describes the operation at `position` in the entry of `step`.
     pub(crate) fn of(
         step: &Step<'_>,
         position: u32,
@@ -56,76 +60,99 @@ impl Origin {
         engine: &Engine,
     ) -> Result<Self, Fault> {
         let state = &**step.before;
-        let client = |session| {
-            let profile = query::session(state, session)?.map(|(profile, _)| profile);
-            Ok::<_, Fault>(profile.and_then(|profile| profile.client().map(str::to_owned)))
-        };
-        let json = |payload: &[u8]| {
-            let limits = &query::limits(state)?.module;
-            Ok::<_, Fault>(match query::active_module(state)? {
-                Some(active) => {
-                    PayloadText { engine, module: active.hash, limits, bytes_max: usize::MAX }
-                        .payload(PayloadKind::Command, payload)
-                }
-                None => hex::encode(payload),
-            })
-        };
-        let of_session = |id, event| (Cause::Session, format!("session {id} {event}"));
-        let (caller, (cause, command)) = match operation {
-            Operation::Command { header, payload } => {
-                (client(header.session)?, (Cause::Command, json(payload)?))
-            }
-            Operation::KeyedCommand { header, payload }
-            | Operation::UserCommand { header, payload, .. } => {
-                let caller = Some(header.client.clone()).filter(|name| !name.is_empty());
-                (caller, (Cause::Command, json(payload)?))
-            }
-            Operation::CreateSession(new) => {
-                let caller = new.capabilities.get(CLIENT_CAPABILITY).cloned();
-                (caller, of_session(new.session, "began"))
-            }
-            Operation::CloseSession { session, .. } => {
-                (client(*session)?, of_session(*session, "was closed"))
-            }
-            Operation::ExpireSession { session, .. } => {
-                (client(*session)?, of_session(*session, "expired"))
-            }
-            Operation::Acknowledge { session, .. } => {
-                (client(*session)?, of_session(*session, "acknowledged requests"))
-            }
-            Operation::FireTimer { name, .. } => match TimerEvent::from_name(name) {
-                Some(TimerEvent::SessionEnd(session)) => (None, of_session(session, "ended")),
-                Some(TimerEvent::Module(key)) => {
-                    (None, (Cause::Timer, format!("timer {}", show_value(key).1)))
-                }
-                None => (None, (Cause::Timer, "timer".to_owned())),
-            },
-            Operation::Activate { hash, .. } => (
-                None,
-                (Cause::Deployment, format!("activation of module {:.12}", hash.to_string())),
-            ),
-            Operation::Reinstall { hash, .. } => (
-                None,
-                (Cause::Deployment, format!("reinstall with module {:.12}", hash.to_string())),
-            ),
-            Operation::MigrationStep { number } => {
-                (None, (Cause::Deployment, format!("step {number} of a migration")))
-            }
-            Operation::ChangeAccess(_) => {
-                (None, (Cause::Other, "a change of the list of clients".to_owned()))
-            }
-            _ => (None, (Cause::Other, "an operation of the cluster".to_owned())),
-        };
-        let user = match operation {
-            Operation::UserCommand { user, .. } => id_of(user),
-            _ => None,
-        };
-        let (time_us, index) = (step.result.time_us, step.result.index);
-        Ok(Self { time_us, index, position, caller, user, cause, command })
+        let caller = caller_of(operation, state)?;
+        let Description { cause, text } = describe(operation, state, engine)?;
+        Ok(Self {
+            time_us: step.result.time_us,
+            index: step.result.index,
+            position,
+            caller,
+            user: user_of(operation),
+            cause,
+            command: text,
+        })
     }
 }
 
-/// Returns the id in the JSON of a user.
-fn id_of(user: &str) -> Option<String> {
-    Some(serde_json::from_str::<serde_json::Value>(user).ok()?.get("id")?.as_str()?.to_owned())
+/// Returns the name of the authenticated client that an operation belongs to.
+fn caller_of(operation: &Operation, state: &dyn StateView) -> Result<Option<String>, Fault> {
+    let session = match operation {
+        Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } => {
+            let is_authenticated = !header.client.is_empty();
+            return Ok(if is_authenticated { Some(header.client.clone()) } else { None });
+        }
+        Operation::CreateSession(new) => {
+            return Ok(new.capabilities.get(CLIENT_CAPABILITY).cloned());
+        }
+        Operation::Command { header, .. } => header.session,
+        Operation::CloseSession { session, .. }
+        | Operation::ExpireSession { session, .. }
+        | Operation::Acknowledge { session, .. } => *session,
+        _ => return Ok(None),
+    };
+    let Some((profile, _)) = query::session(state, session)? else { return Ok(None) };
+    Ok(profile.client().map(str::to_owned))
+}
+
+/// Returns the id of the user who sent a command. The operation has the user as a JSON object.
+fn user_of(operation: &Operation) -> Option<String> {
+    let Operation::UserCommand { user, .. } = operation else { return None };
+    let user: serde_json::Value = serde_json::from_str(user).ok()?;
+    let id = user.get("id")?.as_str()?;
+    Some(id.to_owned())
+}
+
+struct Description {
+    cause: Cause,
+    text: String,
+}
+
+fn describe(
+    operation: &Operation,
+    state: &dyn StateView,
+    engine: &Engine,
+) -> Result<Description, Fault> {
+    let of_session =
+        |id, event| Description { cause: Cause::Session, text: format!("session {id} {event}") };
+    let of_timer = |text: String| Description { cause: Cause::Timer, text };
+    let of_deployment = |text: String| Description { cause: Cause::Deployment, text };
+    let of_other = |text: &str| Description { cause: Cause::Other, text: text.to_owned() };
+    Ok(match operation {
+        Operation::Command { payload, .. }
+        | Operation::KeyedCommand { payload, .. }
+        | Operation::UserCommand { payload, .. } => {
+            Description { cause: Cause::Command, text: command_text(payload, state, engine)? }
+        }
+        Operation::CreateSession(new) => of_session(new.session, "began"),
+        Operation::CloseSession { session, .. } => of_session(*session, "was closed"),
+        Operation::ExpireSession { session, .. } => of_session(*session, "expired"),
+        Operation::Acknowledge { session, .. } => of_session(*session, "acknowledged requests"),
+        Operation::FireTimer { name, .. } => match TimerEvent::from_name(name) {
+            Some(TimerEvent::SessionEnd(session)) => of_session(session, "ended"),
+            Some(TimerEvent::Module(key)) => {
+                let (_format, key) = show_value(key);
+                of_timer(format!("timer {key}"))
+            }
+            None => of_timer("timer".to_owned()),
+        },
+        Operation::Activate { hash, .. } => {
+            of_deployment(format!("activation of module {:.12}", hash.to_string()))
+        }
+        Operation::Reinstall { hash, .. } => {
+            of_deployment(format!("reinstall with module {:.12}", hash.to_string()))
+        }
+        Operation::MigrationStep { number } => {
+            of_deployment(format!("step {number} of a migration"))
+        }
+        Operation::ChangeAccess(_) => of_other("a change of the list of clients"),
+        _ => of_other("an operation of the cluster"),
+    })
+}
+
+/// Lets the active module convert a command to JSON. Without a module, returns hexadecimal digits.
+fn command_text(payload: &[u8], state: &dyn StateView, engine: &Engine) -> Result<String, Fault> {
+    let limits = &query::limits(state)?.module;
+    let Some(active) = query::active_module(state)? else { return Ok(hex::encode(payload)) };
+    let converter = PayloadText { engine, module: active.hash, limits, bytes_max: usize::MAX };
+    Ok(converter.payload(PayloadKind::Command, payload))
 }

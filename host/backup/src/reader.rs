@@ -1,12 +1,12 @@
-//! Finds the timeline and the entry that a command asks for.
+//! The entry point for reading an archive: lists it, and finds the timeline and the entry of a requested state.
 
 use std::cell::RefCell;
 
 use crate::archive::Archive;
 use crate::contents::{Contents, Loss};
+use crate::encryption::Keys;
 use crate::error::{Error, Result};
 use crate::names::TimelineId;
-use crate::object::Keys;
 use crate::record::{self, ACCEPTED};
 use crate::store::Store;
 use crate::time::Moment;
@@ -24,6 +24,7 @@ pub enum Point {
 pub struct Reader<'a> {
     store: &'a dyn Store,
     keys: Keys,
+    /// Limits the reader to the timelines that [match](TimelineId::matches) it.
     selector: String,
     contents: Contents,
 }
@@ -44,11 +45,12 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
+    /// Lists the archive again.
     pub(crate) async fn reopen(&self) -> Result<Self> {
         Self::open(self.store, self.keys.clone(), &self.selector).await
     }
 
-    /// Returns the timelines, in the order in which they ended.
+    /// Returns the selected timelines, in the order in which they ended.
     pub fn timelines(&self) -> Vec<TimelineId> {
         let mut timelines = self.contents.timelines();
         timelines.retain(|timeline| timeline.matches(&self.selector));
@@ -66,18 +68,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the timeline that a backup followed last.
+    /// Returns the timeline that a copier followed last.
     ///
     /// # Errors
     /// If there is none, or if two clusters were copied at the same time.
     pub fn current(&self) -> Result<Archive<'_>> {
         let all = self.timelines();
-        let begun: Vec<_> = all.iter().copied().filter(|it| self.contents.has_begun(*it)).collect();
-        let empty = || Error::Incomplete("the archive has no backup".to_owned());
-        let current = *begun.last().or_else(|| all.last()).ok_or_else(empty)?;
-        let (since_us, _) = self.contents.period(current);
-        let mut others = begun.iter().filter(|other| other.cluster != current.cluster);
-        if others.any(|other| self.contents.period(*other).1 > since_us) {
+        let mut begun = all.clone();
+        begun.retain(|timeline| self.contents.has_begun(*timeline));
+        let Some(&current) = begun.last().or_else(|| all.last()) else {
+            return Err(Error::Incomplete("the archive has no backup".to_owned()));
+        };
+        let began_us = self.contents.period(current).since_us;
+        let overlaps_current = |other: &TimelineId| {
+            other.cluster != current.cluster && self.contents.period(*other).until_us > began_us
+        };
+        if begun.iter().any(overlaps_current) {
             let mut text = format!("the archive has several clusters at once: {}", names(&begun));
             if let Some(damage) = &self.contents.record_damage {
                 text += &format!("; their order is unknown ({damage})");
@@ -87,18 +93,18 @@ impl<'a> Reader<'a> {
         Ok(self.archive(current))
     }
 
-    /// Returns the timeline that has taken the place of `timeline`, whatever the selector is.
+    /// Returns the newest timeline that began after `timeline` had ended. Ignores the selector.
     pub fn successor(&self, timeline: TimelineId) -> Option<TimelineId> {
-        let (_, until_us) = self.contents.period(timeline);
-        self.contents.timelines().into_iter().rfind(|it| self.contents.period(*it).0 > until_us)
+        let ended_us = self.contents.period(timeline).until_us;
+        let began_later = |other: &TimelineId| self.contents.period(*other).since_us > ended_us;
+        self.contents.timelines().into_iter().rfind(began_later)
     }
 
-    /// Returns the timeline and the entry of a state.
+    /// Returns the timeline that has a state, and the index of the state's last entry.
     ///
     /// # Errors
     /// If no timeline has the state, or if several have an entry with this index.
     pub async fn find(&self, point: &Point) -> Result<(Archive<'_>, u64)> {
-        let timelines = self.timelines().into_iter().map(|timeline| self.archive(timeline));
         match point {
             Point::Newest => {
                 let current = self.current()?;
@@ -106,56 +112,75 @@ impl<'a> Reader<'a> {
                 Ok((current, last))
             }
             Point::Time(moment) => self.find_time(moment).await,
-            Point::Entry(index) => {
-                let found = timelines.filter(|archive| archive.snapshots_for(*index).is_ok());
-                match &*found.map(|archive| archive.timeline).collect::<Vec<_>>() {
-                    [] => Ok((self.current()?, *index)),
-                    [timeline] => Ok((self.archive(*timeline), *index)),
-                    several => Err(Error::Ambiguous(format!(
-                        "several timelines have an entry {index}: {}",
-                        names(several)
-                    ))),
-                }
-            }
+            Point::Entry(index) => Ok((self.timeline_with_entry(*index)?, *index)),
         }
     }
 
-    /// Finds the timeline and the entry of a time. After a rollback, several timelines can contain the time.
-    /// A timeline with an entry of exactly this time wins. Otherwise the oldest wins, because the cluster was in it then.
+    fn timeline_with_entry(&self, index: u64) -> Result<Archive<'_>> {
+        let mut candidates = self.timelines();
+        candidates.retain(|timeline| self.archive(*timeline).snapshots_for(index).is_ok());
+        match candidates.as_slice() {
+            // A replay of the current timeline will fail, and say which entries it has.
+            [] => self.current(),
+            [timeline] => Ok(self.archive(*timeline)),
+            several => Err(Error::Ambiguous(format!(
+                "several timelines have an entry {index}: {}",
+                names(several)
+            ))),
+        }
+    }
+
+    /// Finds the timeline and the entry of a time.
+    ///
+    /// After a rollback, several timelines can contain the time. A timeline with an entry of exactly this time wins.
+    /// Otherwise the oldest timeline wins, because the cluster was in it at that time.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
-        let (current, mut oldest) = (self.current()?, None);
-        for archive in self.timelines().into_iter().map(|timeline| self.archive(timeline)) {
-            let (since_us, until_us) = self.contents.period(archive.timeline);
-            if archive.span_at(moment).is_some() || (since_us..until_us).contains(moment.start()) {
-                match archive.locate(moment).await {
-                    Ok((index, time_us)) if moment.contains(&time_us) => {
-                        return Ok((archive, index));
-                    }
-                    found => oldest = oldest.or(Some((archive, found))),
-                }
+        let current = self.current()?;
+        let mut oldest = None;
+        for timeline in self.timelines() {
+            let archive = self.archive(timeline);
+            let period = self.contents.period(timeline);
+            let was_copied_then = (period.since_us..period.until_us).contains(moment.start());
+            if archive.span_at(moment).is_none() && !was_copied_then {
+                continue;
+            }
+            let located = archive.locate(moment).await;
+            if let Ok(entry) = &located
+                && moment.contains(&entry.time_us)
+            {
+                return Ok((archive, entry.index));
+            }
+            if oldest.is_none() {
+                oldest = Some((archive, located));
             }
         }
-        let (archive, found) = match oldest {
-            Some(oldest) => oldest,
-            None => (self.archive(current.timeline), current.locate(moment).await),
-        };
-        Ok((archive, found?.0))
+        if let Some((archive, located)) = oldest {
+            return Ok((archive, located?.index));
+        }
+        // No timeline contains the time. The error of the current timeline says which times it has.
+        let index = current.entry_at(moment).await?;
+        Ok((current, index))
     }
 
+    /// Returns the losses of the selected timelines, accepted or not.
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.contents.losses();
         losses.retain(|loss| loss.timeline.matches(&self.selector));
         losses
     }
 
-    /// Fails if the archive lacks anything that it promises, or has lost the record of that.
+    /// Fails if the archive lacks anything that it promises, or has lost its record.
     pub(crate) fn check_promises(mut self) -> Result<()> {
-        let loss = self.losses().into_iter().find(|loss| !loss.is_accepted);
-        let error = loss.map(|loss| Error::Lost(loss.to_string()));
-        error.or_else(|| self.contents.record_damage.take()).map_or(Ok(()), Err)
+        if let Some(loss) = self.losses().into_iter().find(|loss| !loss.is_accepted) {
+            return Err(Error::Lost(loss.to_string()));
+        }
+        match self.contents.record_damage.take() {
+            Some(damage) => Err(damage),
+            None => Ok(()),
+        }
     }
 
-    /// Records that the present losses are known, so that they raise no alarm.
+    /// Records that an operator knows of the selected timelines' losses, so that they raise no alarm.
     ///
     /// # Errors
     /// If the store fails.

@@ -1,8 +1,8 @@
-//! The record of an archive: what it promises. Without it, nobody could tell a deleted object from one that
-//! never existed.
+//! The record of an archive: one object that says which states the archive promises to restore. Without it, nobody
+//! could tell a deleted object from one that never existed.
 //!
-//! Several copiers may write the record, without a lock. Each copier merges the record with its own view,
-//! so a lost update is written again.
+//! Several copiers may write the record, without a lock. Each copier merges the stored record with its own view
+//! before it writes. So if one copier overwrites the update of another, that update is written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,23 +12,28 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 use crate::names::TimelineId;
 use crate::store::{self, Store};
+use crate::time::HOUR_US;
 use crate::tip::Tip;
 
+/// Path of the record.
 pub(crate) const RECORD: &str = "record";
-/// The losses that an operator has accepted. Copiers never write this object.
+/// Path of the object with the losses that an operator has accepted. Copiers never write it.
 pub(crate) const ACCEPTED: &str = "accepted";
 const HEADER: &str = "quorate archive 2\n";
+/// 64 hexadecimal digits and a newline.
+const CHECKSUM_LINE_BYTES: usize = 65;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Record {
-    /// The time by which objects expire. It passes no faster than both the copier's clock and the cluster's.
+    /// The clock by which objects expire. It runs no faster than both the copier's clock and the cluster's.
     pub(crate) clock_us: u64,
     pub(crate) timelines: BTreeMap<TimelineId, Promise>,
-    /// Clusters that began empty at the addresses of the archive's cluster.
+    /// Clusters that began empty at the addresses of the archive's cluster. They are not copied.
     pub(crate) strangers: BTreeSet<TimelineId>,
 }
 
+/// The settings of one timeline, and the states that it should have.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Promise {
@@ -41,27 +46,59 @@ pub(crate) struct Promise {
     pub(crate) tip: Option<Tip>,
     /// The last time at which the archive had all entries of the leader, by the copier's clock.
     pub(crate) complete_us: u64,
-    /// The time in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
+    /// The period in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
 }
 
 impl Record {
-    /// Adds what a copier knows to the stored record. Promises only grow by this, and stored settings stay.
+    /// Adds what a copier knows to the stored record. A merge only extends promises, and keeps the stored settings.
     pub(crate) fn merge(&mut self, known: &Self) {
         self.clock_us = self.clock_us.max(known.clock_us);
         self.strangers.extend(&known.strangers);
-        for (timeline, known) in &known.timelines {
-            let stored = self.timelines.entry(*timeline).or_default();
-            stored.keep_us = stored.keep_us.or(known.keep_us);
-            if stored.recipients.is_empty() {
-                stored.recipients.clone_from(&known.recipients);
+        for (timeline, promise) in &known.timelines {
+            self.timelines.entry(*timeline).or_default().merge(promise);
+        }
+    }
+
+    /// Takes back the times that were written while a clock was ahead.
+    pub(crate) fn drop_future_times(&mut self, wall_us: u64) {
+        self.clock_us = self.clock_us.min(wall_us);
+        for promise in self.timelines.values_mut() {
+            if promise.complete_us > wall_us + HOUR_US {
+                promise.complete_us = 0;
             }
-            stored.first = stored.first.into_iter().chain(known.first).min();
-            stored.tip = stored.tip.into_iter().chain(known.tip).max_by_key(|tip| tip.last);
-            stored.complete_us = stored.complete_us.max(known.complete_us);
-            stored.since_us = stored.since_us.max(known.since_us);
-            stored.until_us = stored.until_us.max(known.until_us);
+        }
+    }
+
+    /// Stops promising the states of a timeline before the entry `index`.
+    pub(crate) fn withdraw_before(&mut self, timeline: TimelineId, index: u64) {
+        if let Some(promise) = self.timelines.get_mut(&timeline) {
+            promise.first = promise.first.max(Some(index));
+        }
+    }
+
+    /// Stops promising any state of a timeline.
+    pub(crate) fn withdraw(&mut self, timeline: TimelineId) {
+        self.timelines.remove(&timeline);
+    }
+}
+
+impl Promise {
+    fn merge(&mut self, known: &Self) {
+        self.fill_settings_from(known);
+        self.first = [self.first, known.first].into_iter().flatten().min();
+        self.tip = [self.tip, known.tip].into_iter().flatten().max_by_key(|tip| tip.last);
+        self.complete_us = self.complete_us.max(known.complete_us);
+        self.since_us = self.since_us.max(known.since_us);
+        self.until_us = self.until_us.max(known.until_us);
+    }
+
+    /// Takes the retention and the recipients from `other`, unless they are set already.
+    pub(crate) fn fill_settings_from(&mut self, other: &Self) {
+        self.keep_us = self.keep_us.or(other.keep_us);
+        if self.recipients.is_empty() {
+            self.recipients.clone_from(&other.recipients);
         }
     }
 }
@@ -69,19 +106,23 @@ impl Record {
 /// Reads an object of three lines: the format, JSON, and the BLAKE3 hash of both.
 pub(crate) async fn load<T: DeserializeOwned>(store: &dyn Store, path: &str) -> Result<T> {
     let bytes = store::get(store, path).await?.ok_or_else(|| Error::missing(path))?;
-    let body =
-        bytes.split_last_chunk::<65>().filter(|(body, sum)| checksum(body).as_bytes() == *sum);
-    let (body, _) = body.ok_or_else(|| Error::damaged(path, "its checksum is wrong"))?;
-    let newer = || Error::Incomplete(format!("{path} of the archive needs a newer release"));
-    let json = body.strip_prefix(HEADER.as_bytes()).ok_or_else(newer)?;
+    let body = match bytes.split_last_chunk::<CHECKSUM_LINE_BYTES>() {
+        Some((body, last_line)) if checksum_line(body).as_bytes() == last_line => body,
+        _ => return Err(Error::damaged(path, "its checksum is wrong")),
+    };
+    let Some(json) = body.strip_prefix(HEADER.as_bytes()) else {
+        return Err(Error::Incomplete(format!("{path} of the archive needs a newer release")));
+    };
     serde_json::from_slice(json).map_err(|error| Error::damaged(path, error))
 }
 
 pub(crate) async fn save(store: &dyn Store, path: &str, value: &impl Serialize) -> Result<()> {
-    let body = format!("{HEADER}{}\n", serde_json::to_string(value).map_err(Error::fault)?);
-    store::put(store, path, format!("{body}{}", checksum(body.as_bytes())).into()).await
+    let json = serde_json::to_string(value).map_err(Error::fault)?;
+    let body = format!("{HEADER}{json}\n");
+    let checksum = checksum_line(body.as_bytes());
+    store::put(store, path, format!("{body}{checksum}").into()).await
 }
 
-fn checksum(body: &[u8]) -> String {
+fn checksum_line(body: &[u8]) -> String {
     format!("{}\n", blake3::hash(body))
 }

@@ -1,4 +1,7 @@
 //! Rebuilds the state of a cluster: installs a snapshot, and applies the entries after it as a node does.
+//!
+//! Some segments carry the hash of the cluster's state after their last entry. A replay compares its own hash with
+//! each of them. The hash is rolling, so a match also proves all earlier states of the replay.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use crate::log_reader::LogReader;
 use crate::names::{Name, SegmentName, SnapshotName};
 use crate::scratch::{Host, Scratch};
 
-/// Each part of a snapshot has up to 17 MiB.
+/// Parts of a snapshot that are read at the same time. Each has up to 17 MiB.
 const PARALLEL_PARTS: usize = 4;
 
 /// A part of the work, for a progress bar.
@@ -32,7 +35,7 @@ pub enum Stage {
     WritingSnapshot,
 }
 
-/// A state that moves forward through one span. Has a few objects in memory.
+/// A state in a temporary store, which moves forward through one span. Keeps only a few objects in memory.
 #[derive(Debug)]
 pub struct Replay<'a> {
     archive: &'a Archive<'a>,
@@ -40,16 +43,18 @@ pub struct Replay<'a> {
     scratch: Scratch,
     /// Index of the last applied entry.
     index: u64,
-    /// The state had the cluster's hash at this entry. The hash covers all earlier entries.
+    /// The last entry at which the state had the cluster's hash. At first, the entry of the snapshot.
     checked: u64,
     log: LogReader<'a>,
     current: Option<CurrentSegment>,
 }
 
+/// The segment whose entries are being applied.
 #[derive(Debug)]
 struct CurrentSegment {
     name: SegmentName,
     last: u64,
+    /// The hash of the cluster's state after the entry `last`, if the node still knew it.
     hash: Option<[u8; 32]>,
     /// The entries that are not applied yet.
     entries: VecDeque<CommittedEntry>,
@@ -58,8 +63,11 @@ struct CurrentSegment {
 /// An entry with operations, which is applied but not yet committed to the state.
 pub(crate) struct Step<'a> {
     pub(crate) scratch: &'a Scratch,
+    /// The state before the entry.
     pub(crate) before: &'a Arc<dyn StateView>,
+    /// The encoded entry.
     pub(crate) content: &'a [u8],
+    /// The operations that an operator had the cluster skip.
     pub(crate) skips: &'a [Skip],
     pub(crate) result: &'a EntryResult,
 }
@@ -99,11 +107,12 @@ impl<'a> Replay<'a> {
     /// # Errors
     /// If the archive lacks this state, or every way to it has a damaged object.
     pub async fn up_to(archive: &'a Archive<'a>, host: &'a dyn Host, index: u64) -> Result<Self> {
+        // Try the newest snapshot first, and fall back to older ones while they are damaged.
         let mut damage = Vec::new();
         for snapshot in archive.snapshots_for(index)? {
             match Self::open(archive, host, snapshot).await {
                 Ok(mut replay) => {
-                    damage.into_iter().for_each(|error| archive.pass_over(error));
+                    archive.pass_over(damage);
                     replay.run_to(index).await?;
                     return Ok(replay);
                 }
@@ -123,7 +132,7 @@ impl<'a> Replay<'a> {
         let view = self.scratch.state.view();
         let meta = query::meta(&*view)?;
         let module = query::active_module(&*view)?.map(|active| active.manifest);
-        let migration = query::migration(&*view)?.filter(|it| it.holds_events());
+        let migration = query::migration(&*view)?.filter(|migration| migration.holds_events());
         drop(view);
         let reader = self.scratch.export().await?;
         Ok(Export {
@@ -137,6 +146,7 @@ impl<'a> Replay<'a> {
         })
     }
 
+    /// Installs a snapshot in a new temporary store.
     pub(crate) async fn open(
         archive: &'a Archive<'a>,
         host: &'a dyn Host,
@@ -160,14 +170,16 @@ impl<'a> Replay<'a> {
         let names = (0..snapshot.parts).map(|number| Name::Part(snapshot.upload, number));
         let mut parts = futures::stream::iter(names)
             .map(|name| async move { (name, archive.read(name).await) })
-            .buffered(PARALLEL_PARTS)
-            .zip(futures::stream::iter(0..));
-        while let Some(((name, part), number)) = parts.next().await {
-            host.show_progress(Stage::ReadingSnapshot, number, snapshot.parts);
+            .buffered(PARALLEL_PARTS);
+        let mut parts_done = 0;
+        while let Some((name, part)) = parts.next().await {
+            host.show_progress(Stage::ReadingSnapshot, parts_done, snapshot.parts);
             for frame in part?.frames {
-                let accepted = receiver.accept(receiver.next_chunk(), archive.open(name, &frame)?);
-                accepted.await.map_err(|error| refused(name, error))?;
+                let chunk = archive.open(name, &frame)?;
+                let accepted = receiver.accept(receiver.next_chunk(), chunk).await;
+                accepted.map_err(|error| refused(name, error))?;
             }
+            parts_done += 1;
         }
         host.show_progress(Stage::InstallingSnapshot, 0, 0);
         let name = Name::Snapshot(snapshot);
@@ -189,7 +201,7 @@ impl<'a> Replay<'a> {
         let began = self.index;
         while self.index < last {
             let Some(mut current) = self.current.take() else {
-                if !self.read().await? {
+                if !self.read_segment().await? {
                     return Err(Error::Incomplete(format!("the archive lacks entry {last}")).into());
                 }
                 continue;
@@ -209,15 +221,17 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Applies the entries up to `last`.
     pub(crate) async fn run_to(&mut self, last: u64) -> Result<()> {
         self.follow_to(last, async |_: Step<'_>| Ok(())).await
     }
 
     fn compare_hash(&mut self, hash: [u8; 32], segment: SegmentName) -> Result<()> {
         if query::meta(&*self.scratch.state.view())?.hash != hash {
-            let (first, last) = (self.checked + 1, self.index);
+            let first = self.checked + 1;
+            let last = self.index;
             let problem = format!(
-                "the entries {first} to {last} lead to other data than they did in the cluster"
+                "the entries {first} to {last} lead to different data than they did in the cluster"
             );
             return Err(self.archive.damaged(Name::Segment(segment), problem));
         }
@@ -225,8 +239,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Reads the next entries. Returns false at the end of the span.
-    async fn read(&mut self) -> Result<bool> {
+    /// Makes the next segment the current one. Returns false at the end of the span.
+    async fn read_segment(&mut self) -> Result<bool> {
         self.current = self.log.next().await?.map(|(name, segment)| CurrentSegment {
             name,
             last: segment.last(),
@@ -241,14 +255,17 @@ impl<'a> Replay<'a> {
         CommittedEntry { entry, skips }: CommittedEntry,
         observe: &mut impl AsyncFnMut(Step<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (scratch, position) = (&self.scratch, entry.position);
+        let scratch = &self.scratch;
+        let position = entry.position;
         if entry.kind == EntryKind::Normal {
             let before: Arc<dyn StateView> = scratch.state.view();
-            let (engine, content, skips) = (self.host.engine(), &*entry.content, &*skips);
+            let engine = self.host.engine();
+            let content = &*entry.content;
+            let skips = &*skips;
             let result = apply_skipping(&before, engine, position.index, content, skips, None);
             let result = result.map_err(Error::Fault)?;
             observe(Step { scratch, before: &before, content, skips, result: &result }).await?;
-            // Otherwise the memtable would keep the old values.
+            // Release the view before the commit. Otherwise the memtable would keep the old values.
             drop(before);
             scratch.state.commit(position, result.writes, None);
         } else {
@@ -261,7 +278,7 @@ impl<'a> Replay<'a> {
         Ok(scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
     }
 
-    /// Returns the last entry with a checked hash.
+    /// Replays on to the next hash that a node has reported. Returns the last entry with a checked hash.
     pub(crate) async fn finish(mut self) -> Result<u64> {
         self.check_hash().await?;
         Ok(self.checked)
@@ -273,7 +290,7 @@ impl<'a> Replay<'a> {
         while self.checked < index {
             if let Some(last) = self.current.as_ref().map(|current| current.last) {
                 self.run_to(last).await?;
-            } else if !self.read().await? {
+            } else if !self.read_segment().await? {
                 return Ok(false);
             }
         }

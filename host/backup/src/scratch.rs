@@ -1,4 +1,4 @@
-//! Temporary state stores, in which entries are replayed.
+//! Temporary state stores, in which entries are replayed, and the [`Host`] that provides their disks.
 
 use std::io;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl std::fmt::Debug for dyn Host + '_ {
     }
 }
 
-/// A state that nobody opens again. Its files are deleted on drop.
+/// A state store without a log. Its files are deleted on drop.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     pub(crate) state: StateStore,
@@ -65,7 +65,7 @@ impl Scratch {
         snapshot.open().await.map_err(Error::fault)
     }
 
-    /// Replaces the state by that of `other`.
+    /// Replaces the state with that of `other`.
     pub(crate) async fn copy_from(&self, other: &Self) -> Result<()> {
         let reader = other.export().await?;
         let mut receiver = self.state.receive().await?;
@@ -73,7 +73,8 @@ impl Scratch {
             receiver.accept(receiver.next_chunk(), chunk).await.map_err(Error::fault)?;
         }
         reader.snapshot().give_up();
-        self.state.install(receiver.finish().await.map_err(Error::fault)?).await?;
+        let received = receiver.finish().await.map_err(Error::fault)?;
+        self.state.install(received).await?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The places that can hold an archive.
+//! The interface to the storage that holds an archive: a directory, or a bucket of S3.
 
 mod directory;
 mod http;
@@ -12,14 +12,14 @@ use bytes::Bytes;
 pub use directory::Directory;
 pub use s3::S3Bucket;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, StoreAction};
 
 /// Requests for small objects that run at the same time.
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
 /// About twice the largest object that a copier writes.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 
-/// Objects by their paths, whose parts are separated by `/`.
+/// A key-value store for whole objects. The components of a path are separated by `/`.
 #[async_trait(?Send)]
 pub trait Store: fmt::Debug {
     /// Writes a whole object or nothing. Returns when it is durable.
@@ -27,7 +27,7 @@ pub trait Store: fmt::Debug {
 
     async fn get(&self, path: &str) -> io::Result<Option<Bytes>>;
 
-    /// Succeeds also if there is no such object.
+    /// Succeeds even if there is no such object.
     async fn delete(&self, path: &str) -> io::Result<()>;
 
     /// Calls `visit` with the path and the length of each object, in any order.
@@ -35,13 +35,18 @@ pub trait Store: fmt::Debug {
 }
 
 pub(crate) async fn get(store: &dyn Store, path: &str) -> Result<Option<Bytes>> {
-    store.get(path).await.map_err(|error| Error::store("read", path, error))
+    store.get(path).await.map_err(|error| Error::store(StoreAction::Read, path, error))
 }
 
 pub(crate) async fn put(store: &dyn Store, path: &str, bytes: Bytes) -> Result<()> {
-    store.put(path, bytes).await.map_err(|error| Error::store("write", path, error))
+    store.put(path, bytes).await.map_err(|error| Error::store(StoreAction::Write, path, error))
 }
 
+pub(crate) async fn delete(store: &dyn Store, path: &str) -> Result<()> {
+    store.delete(path).await.map_err(|error| Error::store(StoreAction::Delete, path, error))
+}
+
+/// Refuses a foreign file that is too large to be read into memory.
 fn check_length(bytes: u64) -> io::Result<()> {
     if bytes > OBJECT_BYTES_MAX {
         return Err(io::Error::other(format!("no object of an archive has {bytes} bytes")));

@@ -1,16 +1,22 @@
-//! Times as people type them, and as the commands for archives print them.
+//! Parses the times that people pass to the backup commands, and formats the times that these commands print.
+//!
+//! An operator often copies a time from a log or from `date`, so many spellings are accepted.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
 
-use chrono::{DateTime, Weekday};
+use chrono::{DateTime, FixedOffset, Weekday};
 use humantime_serde::re::humantime::{format_duration, format_rfc3339_micros, parse_duration};
 
-/// Microseconds since the Unix epoch. A time in milliseconds stands for a thousand of them, because other
-/// commands print the time of an entry without its last digits.
+pub(crate) const HOUR_US: u64 = 3_600_000_000;
+pub(crate) const DAY_US: u64 = 24 * HOUR_US;
+const SECONDS_PER_DAY: u64 = 86_400;
+
+/// A time that a person has given, as a range of microseconds since the Unix epoch. A time in milliseconds stands for
+/// all its thousand microseconds, because other commands print the time of an entry without its last digits.
 pub type Moment = RangeInclusive<u64>;
 
-/// Spellings without the day of the week and the zone.
+/// The accepted spellings, without the day of the week and the time zone.
 const FORMATS: [&str; 11] = [
     "%Y-%m-%dT%H:%M:%S%.f",
     "%Y-%m-%d %H:%M:%S%.f",
@@ -25,7 +31,7 @@ const FORMATS: [&str; 11] = [
     "%d/%b/%Y:%H:%M:%S",
 ];
 
-/// Abbreviations with one meaning. CST, CDT, IST and PST each name several zones.
+/// Offsets from UTC, and their abbreviations. CST, CDT, IST and PST are left out, because each names several zones.
 const ZONES: [(&str, &[&str]); 14] = [
     ("-1000", &["HST"]),
     ("-0700", &["MST", "PDT"]),
@@ -51,49 +57,81 @@ pub fn show(time_us: u64) -> String {
 
 /// Formats a duration with days as its largest unit. humantime would make `11months 30days 3h 50m 24s` of `365d`.
 pub fn show_duration(duration: Duration) -> String {
-    match (duration.as_secs() / 86_400, duration.as_secs() % 86_400) {
-        (0, seconds) => format_duration(Duration::from_secs(seconds)).to_string(),
-        (days, 0) => format!("{days}d"),
-        (days, seconds) => format!("{days}d {}", format_duration(Duration::from_secs(seconds))),
+    let days = duration.as_secs() / SECONDS_PER_DAY;
+    let rest = Duration::from_secs(duration.as_secs() % SECONDS_PER_DAY);
+    if days == 0 {
+        format_duration(rest).to_string()
+    } else if rest.is_zero() {
+        format!("{days}d")
+    } else {
+        format!("{days}d {}", format_duration(rest))
     }
 }
 
-/// Parses a time with its zone, `@` and seconds since the Unix epoch, or a duration before `now_us`.
+/// Converts a duration to microseconds. Saturates.
+pub(crate) fn microseconds(duration: Duration) -> u64 {
+    duration.as_micros().try_into().unwrap_or(u64::MAX)
+}
+
+/// Parses a duration before `now_us` (`2h ago`), seconds since the Unix epoch (`@1800000000`), or a date and a time
+/// with its zone.
 pub fn parse(text: &str, now_us: u64) -> Option<Moment> {
     let text = text.trim();
     if let Ok(ago) = parse_duration(text.strip_suffix(" ago").unwrap_or(text)) {
-        let time_us = now_us.saturating_sub(ago.as_micros().try_into().unwrap_or(u64::MAX));
+        let time_us = now_us.saturating_sub(microseconds(ago));
         return Some(time_us..=time_us);
     }
     let time = match text.strip_prefix('@') {
         Some(seconds) => DateTime::parse_from_str(seconds, "%s%.f").ok()?,
-        None => DateTime::parse_from_rfc3339(text).ok().or_else(|| {
-            let text = with_offset_last(text)?;
-            let parse = |format| DateTime::parse_from_str(&text, &format!("{format} %#z")).ok();
-            FORMATS.into_iter().find_map(parse)
-        })?,
+        None => parse_date_and_time(text)?,
     };
-    let time_us = u64::try_from(time.timestamp_micros()).unwrap_or(0);
-    let digits = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count();
-    let is_in_milliseconds = text.split(['.', ',']).skip(1).any(|rest| digits(rest) == 3);
-    Some(time_us..=time_us + if is_in_milliseconds { 999 } else { 0 })
+    let first_us = u64::try_from(time.timestamp_micros()).unwrap_or(0);
+    let last_us = if is_in_milliseconds(text) { first_us + 999 } else { first_us };
+    Some(first_us..=last_us)
 }
 
-/// Leaves out the day of the week, and moves the zone to the end, as an offset.
-fn with_offset_last(text: &str) -> Option<String> {
-    let (mut words, mut offset, mut zone) = (Vec::new(), None, None);
+fn parse_date_and_time(text: &str) -> Option<DateTime<FixedOffset>> {
+    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
+        return Some(time);
+    }
+    let text = normalize(text)?;
+    FORMATS
+        .into_iter()
+        .find_map(|format| DateTime::parse_from_str(&text, &format!("{format} %#z")).ok())
+}
+
+/// Returns true if exactly three digits follow a decimal point or comma.
+fn is_in_milliseconds(text: &str) -> bool {
+    let mut fractions = text.split(['.', ',']).skip(1);
+    fractions.any(|fraction| fraction.bytes().take_while(u8::is_ascii_digit).count() == 3)
+}
+
+/// Rewrites a time for [`FORMATS`]: drops the day of the week, and moves the zone to the end, as an offset. Returns
+/// `None` if the zone is unknown.
+fn normalize(text: &str) -> Option<String> {
+    let mut words = Vec::new();
+    let mut offset = None;
+    let mut zone = None;
     for word in text.split_whitespace() {
+        let is_uppercase = word.bytes().all(|byte| byte.is_ascii_uppercase());
+        let is_weekday = word.trim_end_matches(',').parse::<Weekday>().is_ok();
         if word.starts_with(['+', '-']) {
             offset = Some(word);
-        } else if word.bytes().all(|it| it.is_ascii_uppercase()) && !["AM", "PM"].contains(&word) {
+        } else if is_uppercase && word != "AM" && word != "PM" {
             zone = Some(word);
-        } else if word.trim_end_matches(',').parse::<Weekday>().is_err() {
+        } else if !is_weekday {
             words.push(word);
         }
     }
-    if let (None, Some(zone)) = (offset, zone) {
-        offset = Some(ZONES.iter().find(|(_, names)| names.contains(&zone))?.0);
+    if let Some(offset) = offset {
+        words.push(offset);
+    } else if let Some(zone) = zone {
+        words.push(offset_of(zone)?);
     }
-    words.extend(offset);
     Some(words.join(" ").replace(',', "."))
+}
+
+fn offset_of(zone: &str) -> Option<&'static str> {
+    let (offset, _) = ZONES.iter().find(|(_, names)| names.contains(&zone))?;
+    Some(*offset)
 }

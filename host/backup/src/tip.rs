@@ -1,26 +1,28 @@
-//! The end of a timeline, and the check that a cluster has the same history.
+//! The tip of a timeline, with which a copier checks that a cluster still has the archive's history.
 //!
-//! The id of the cluster, an index and a term prove nothing: all three repeat after disks were put back. But each
-//! entry with operations has a random seed, so two histories that share such an entry share all before it.
+//! The cluster's id, an index and a term prove nothing, because all three repeat after the disks of the nodes were
+//! rolled back. But each entry with operations has a random seed. So two histories that share such an entry also share
+//! all entries before it. The tip is a digest of the timeline's last such entry, and of the entries after it.
 
 use quorate_core::entry::Entry;
 use quorate_storage::log::{EntryKind, LogEntry};
 use quorate_storage::segment::{CommittedEntry, FULL_BYTES, LogPart, Segment};
 use serde::{Deserialize, Serialize};
 
-use crate::copier::Source;
 use crate::error::{Error, Result};
 use crate::names::ClusterId;
+use crate::source::Source;
 
-/// The last entry with operations, and the entries after it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Tip {
+    /// Index of the last entry with operations.
     pub(crate) first: u64,
+    /// Index of the last entry.
     pub(crate) last: u64,
     /// Term of the last entry.
     pub(crate) term: u64,
-    /// Replicated time after the last entry. Some entries have no time, or an earlier one.
+    /// Replicated time after the last entry. The entry itself may have no time, or an earlier one.
     pub(crate) time_us: u64,
     /// Hash of the entries from `first` to `last`.
     pub(crate) digest: [u8; 32],
@@ -29,23 +31,19 @@ pub(crate) struct Tip {
 /// The answer of a cluster to a request for the entries after a tip.
 pub(crate) enum Continuation {
     /// The cluster has the tip, and these entries follow it. With `is_full`, more are waiting.
-    Entries {
-        segment: Segment,
-        is_full: bool,
-    },
-    /// The cluster has the tip. With `is_complete`, its leader has nothing later.
-    Nothing {
-        is_complete: bool,
-    },
+    Entries { segment: Segment, is_full: bool },
+    /// The cluster has the tip, and sent nothing after it. With `is_complete`, its leader has no later entry.
+    Nothing { is_complete: bool },
     /// No node that answers has applied the tip.
     Behind,
+    /// The nodes no longer have the entries of the tip.
     Purged,
-    /// The cluster has other entries at these indexes.
+    /// The cluster has different entries at the indexes of the tip.
     Diverged,
 }
 
 impl Tip {
-    /// Returns a tip without entries, which every history confirms.
+    /// Returns an empty tip that ends at `index`. Every history confirms it.
     pub(crate) fn after(index: u64, time_us: u64) -> Self {
         Self { first: index + 1, last: index, term: 0, time_us, digest: [0; 32] }
     }
@@ -54,49 +52,64 @@ impl Tip {
         self.first > self.last
     }
 
+    /// Returns the tip after `entries` were appended.
     pub(crate) fn extended(mut self, entries: &[CommittedEntry]) -> Self {
-        let start = entries.iter().rposition(|it| it.entry.kind == EntryKind::Normal);
-        if let Some(start) = start {
-            (self.first, self.digest) = (entries[start].entry.position.index, [0; 32]);
+        let mut to_digest = entries;
+        let has_operations = |committed: &CommittedEntry| committed.entry.kind == EntryKind::Normal;
+        if let Some(start) = entries.iter().rposition(has_operations) {
+            // The digest starts afresh at the last entry with operations.
+            self.first = entries[start].entry.position.index;
+            self.digest = [0; 32];
+            to_digest = &entries[start..];
         }
-        for CommittedEntry { entry, .. } in &entries[start.unwrap_or(0)..] {
+        for CommittedEntry { entry, .. } in to_digest {
             let mut bytes = self.digest.to_vec();
             entry.encode(&mut bytes);
             self.digest = blake3::hash(&bytes).into();
-            (self.last, self.term) = (entry.position.index, entry.position.term);
+            self.last = entry.position.index;
+            self.term = entry.position.term;
         }
-        let times = entries.iter().map(|it| time_of(&it.entry));
-        Self { time_us: times.fold(self.time_us, u64::max), ..self }
+        for CommittedEntry { entry, .. } in entries {
+            self.time_us = self.time_us.max(time_of(entry));
+        }
+        self
     }
 
-    /// Asks for the entries of the tip again, together with those after it.
+    /// Fetches the entries of the tip again, compares their digest, and returns the entries after them.
     pub(crate) async fn follow(
         self,
         source: &dyn Source,
         cluster: ClusterId,
     ) -> Result<Continuation> {
+        // The same tip, computed from the cluster's entries. They may arrive in several segments.
         let mut theirs = Self::after(self.first.saturating_sub(1), 0);
         loop {
             let from = theirs.last + 1;
+            let is_confirmed = from > self.last;
             let mut segment = match source.log(cluster, from).await? {
                 LogPart::Entries(segment) => segment,
                 LogPart::Purged => return Ok(Continuation::Purged),
-                _ if from <= self.last => return Ok(Continuation::Behind),
-                part => {
-                    return Ok(Continuation::Nothing { is_complete: matches!(part, LogPart::End) });
+                LogPart::End | LogPart::NotApplied if !is_confirmed => {
+                    return Ok(Continuation::Behind);
                 }
+                LogPart::End => return Ok(Continuation::Nothing { is_complete: true }),
+                LogPart::NotApplied => return Ok(Continuation::Nothing { is_complete: false }),
             };
-            if (segment.cluster, segment.first()) != (cluster.0, from) {
-                let text = format!("a node sent other entries than those from {from}");
+            if segment.cluster != cluster.0 || segment.first() != from {
+                let text =
+                    format!("a node sent the wrong entries when asked for those from {from}");
                 return Err(Error::Cluster(text));
             }
-            let bytes: usize = segment.entries.iter().map(|it| it.entry.encoded_bytes()).sum();
-            let known = segment.entries.partition_point(|it| it.entry.position.index <= self.last);
-            theirs = theirs.extended(&segment.entries[..known]);
+            let bytes: usize =
+                segment.entries.iter().map(|committed| committed.entry.encoded_bytes()).sum();
+            let entries_in_tip = segment
+                .entries
+                .partition_point(|committed| committed.entry.position.index <= self.last);
+            theirs = theirs.extended(&segment.entries[..entries_in_tip]);
             if theirs.last == self.last && theirs.digest != self.digest {
                 return Ok(Continuation::Diverged);
             }
-            segment.entries.drain(..known);
+            segment.entries.drain(..entries_in_tip);
             if !segment.entries.is_empty() {
                 return Ok(Continuation::Entries { segment, is_full: bytes >= FULL_BYTES });
             }
@@ -106,6 +119,11 @@ impl Tip {
 
 /// Returns the time that the leader gave an entry, or 0 if the entry has none.
 pub(crate) fn time_of(entry: &LogEntry) -> u64 {
-    let decoded = (entry.kind == EntryKind::Normal).then(|| Entry::decode(&entry.content));
-    decoded.and_then(Result::ok).map_or(0, |entry| entry.time_us)
+    if entry.kind != EntryKind::Normal {
+        return 0;
+    }
+    match Entry::decode(&entry.content) {
+        Ok(decoded) => decoded.time_us,
+        Err(_) => 0,
+    }
 }

@@ -1,13 +1,16 @@
 //! Proves that an archive can be restored, by replaying it.
+//!
+//! A copier may merge and delete objects meanwhile. So a missing object is not an error at once. At the end, the
+//! archive is listed again, and the promises in its record decide whether anything is lost.
 
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use crate::archive::Archive;
-use crate::catalog::chain;
+use crate::catalog::{Catalog, shortest_chain};
 use crate::error::{Error, Result};
-use crate::names::{Name, SnapshotName, TimelineId};
+use crate::names::{Name, SegmentName, SnapshotName, TimelineId};
 use crate::reader::Reader;
 use crate::replay::Replay;
 use crate::scratch::Host;
@@ -15,11 +18,12 @@ use crate::scratch::Host;
 /// Objects of up to 17 MiB that are read at the same time.
 const PARALLEL_OBJECTS: usize = 8;
 
+/// How much of an archive to verify.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
     /// Check every snapshot of every timeline with its log, and not only the newest one.
     pub is_all: bool,
-    /// Without a replay, only the checksums of the objects are checked. This needs no key.
+    /// If false, only the checksums of the objects are checked, which needs no private key.
     pub replays: bool,
 }
 
@@ -29,13 +33,14 @@ pub struct Verified {
     pub timeline: TimelineId,
     pub first: u64,
     pub last: u64,
-    /// Times of these entries.
+    /// Replicated times of `first` and `last`.
     pub from_us: u64,
     pub time_us: u64,
     /// The archive lacks no command up to this time.
     pub complete_us: u64,
     /// The last entry whose hash was compared with the cluster's.
     pub hash_checked: u64,
+    /// Number of snapshots that were checked.
     pub snapshots: u64,
 }
 
@@ -45,14 +50,17 @@ pub struct Verified {
 /// If an object is damaged, or if the archive lacks anything that it promises.
 pub async fn verify(reader: &Reader<'_>, host: &dyn Host, scope: Scope) -> Result<Verified> {
     let current = reader.current()?;
+    // Fails if the newest entries are missing.
     current.newest()?;
     let verified = verify_timeline(reader, &current, host, scope).await?;
-    let others =
-        reader.timelines().into_iter().filter(|it| scope.is_all && *it != current.timeline);
-    for timeline in others {
-        verify_timeline(reader, &reader.archive(timeline), host, scope).await?;
+    if scope.is_all {
+        for timeline in reader.timelines() {
+            if timeline != current.timeline {
+                verify_timeline(reader, &reader.archive(timeline), host, scope).await?;
+            }
+        }
     }
-    // A replay may take hours.
+    // A replay may take hours, so list the archive again.
     reader.reopen().await?.check_promises()?;
     verified.ok_or_else(|| Error::Incomplete("the archive has changed; try again".to_owned()))
 }
@@ -64,12 +72,12 @@ async fn verify_timeline(
     host: &dyn Host,
     scope: Scope,
 ) -> Result<Option<Verified>> {
-    let (timeline, catalog, spans) = (archive.timeline, archive.catalog, archive.catalog.spans());
-    let any = catalog.broken.first_key_value().filter(|_| scope.is_all);
-    let any = any.map(|(snapshot, number)| Name::Part(snapshot.upload, *number));
-    if let Some(part) = catalog.missing_part().or(any) {
+    let timeline = archive.timeline;
+    let catalog = archive.catalog;
+    if let Some(part) = missing_part(catalog, scope) {
         return Err(Error::missing(part.path(timeline)));
     }
+    let spans = catalog.spans();
     let Some(newest) = spans.last() else { return Ok(None) };
     let mut verified = Verified {
         timeline,
@@ -81,58 +89,87 @@ async fn verify_timeline(
         hash_checked: 0,
         snapshots: 0,
     };
-    let count = if scope.is_all { usize::MAX } else { 1 };
-    for snapshot in catalog.snapshots.iter().rev().take(count) {
+    let snapshots_max = if scope.is_all { usize::MAX } else { 1 };
+    // Go from the newest snapshot to the oldest. The log of each is checked up to the snapshot after it.
+    for snapshot in catalog.snapshots.iter().rev().take(snapshots_max) {
         let index = snapshot.upload.index;
-        let end = spans.iter().rfind(|span| span.first <= index).map_or(index, |span| span.last);
-        match check(archive, host, scope, *snapshot, end.min(verified.first)).await {
+        let span = spans.iter().rfind(|span| span.first <= index);
+        let span_end = span.map_or(index, |span| span.last);
+        let end = span_end.min(verified.first);
+        match verify_snapshot(archive, host, scope, *snapshot, end).await {
             Ok(hash_checked) => verified.hash_checked = verified.hash_checked.max(hash_checked),
             Err(error) => {
                 let fresh = reader.reopen().await?;
                 if fresh.archive(timeline).catalog.snapshots.contains(snapshot) {
                     return Err(error);
                 }
-                // The snapshot was deleted meanwhile. The promises show if that was right.
+                // The snapshot was deleted meanwhile. The promises will show whether that was right.
                 continue;
             }
         }
-        (verified.first, verified.from_us) = (index, snapshot.time_us);
+        verified.first = index;
+        verified.from_us = snapshot.time_us;
         verified.snapshots += 1;
     }
-    Ok(Some(verified).filter(|verified| verified.snapshots > 0))
+    if verified.snapshots == 0 {
+        return Ok(None);
+    }
+    Ok(Some(verified))
 }
 
-/// Checks a snapshot, and every segment with an entry between it and `end`. Returns the last entry with a checked
-/// hash.
-async fn check(
+/// Returns a missing part of a snapshot that is in the scope.
+fn missing_part(catalog: &Catalog, scope: Scope) -> Option<Name> {
+    let of_newest = catalog.missing_part();
+    if of_newest.is_some() || !scope.is_all {
+        return of_newest;
+    }
+    let (snapshot, number) = catalog.broken.first_key_value()?;
+    Some(Name::Part(snapshot.upload, *number))
+}
+
+/// Checks a snapshot, and every segment with an entry between the snapshot and `end`. Returns the last entry with a
+/// checked hash, or 0 without a replay.
+async fn verify_snapshot(
     archive: &Archive<'_>,
     host: &dyn Host,
     scope: Scope,
     snapshot: SnapshotName,
     end: u64,
 ) -> Result<u64> {
-    let (index, mut hash_checked) = (snapshot.upload.index, 0);
-    let segments = archive.catalog.segments_after(index).map(|(name, _)| name);
-    let mut unread: BTreeSet<_> = segments.take_while(|name| name.first <= end).collect();
-    let mut parts = 0..snapshot.parts;
-    if scope.replays {
-        let mut replay = Replay::open(archive, host, snapshot).await?;
-        replay.run_to(end).await?;
-        hash_checked = replay.finish().await?;
-        archive.take_passed_over().into_iter().next().map_or(Ok(()), Err)?;
-        for (name, _) in chain(&archive.catalog.segments, index).take_while(|it| it.0.last <= end) {
-            unread.remove(&name);
-        }
-        parts = 0..0;
+    let index = snapshot.upload.index;
+    let later_segments = archive.catalog.segments_after(index).map(|(segment, _)| segment);
+    let mut segments: BTreeSet<SegmentName> =
+        later_segments.take_while(|segment| segment.first <= end).collect();
+    if !scope.replays {
+        let parts = (0..snapshot.parts).map(|number| Name::Part(snapshot.upload, number));
+        verify_checksums(archive, parts.chain(segments.into_iter().map(Name::Segment))).await?;
+        return Ok(0);
     }
-    let parts = parts.map(|number| Name::Part(snapshot.upload, number));
-    let reads = parts.chain(unread.into_iter().map(Name::Segment)).map(|name| async move {
+
+    let mut replay = Replay::open(archive, host, snapshot).await?;
+    replay.run_to(end).await?;
+    let hash_checked = replay.finish().await?;
+    if let Some(damage) = archive.take_passed_over().into_iter().next() {
+        return Err(damage);
+    }
+    // Where segments overlap, the replay has read only some of them.
+    for (replayed, _) in shortest_chain(&archive.catalog.segments, index) {
+        if replayed.last > end {
+            break;
+        }
+        segments.remove(&replayed);
+    }
+    verify_checksums(archive, segments.into_iter().map(Name::Segment)).await?;
+    Ok(hash_checked)
+}
+
+async fn verify_checksums(archive: &Archive<'_>, names: impl Iterator<Item = Name>) -> Result<()> {
+    let reads = names.map(|name| async move {
         match archive.read(name).await {
-            // A copier may have merged it. If not, the promises show the loss.
+            // A copier may have merged the segment. If not, the promises will show the loss.
             Err(error) if error.is_missing() && matches!(name, Name::Segment(_)) => Ok(()),
             read => read.map(drop),
         }
     });
-    futures::stream::iter(reads).buffered(PARALLEL_OBJECTS).try_collect::<()>().await?;
-    Ok(hash_checked)
+    futures::stream::iter(reads).buffered(PARALLEL_OBJECTS).try_collect::<()>().await
 }

@@ -49,7 +49,7 @@ pub enum Rights {
 /// A change of the [`AccessList`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessChange {
-    /// Version of the list for which the change was made. With another version, nothing happens.
+    /// Version of the list for which the change was made. With a different version, nothing happens.
     pub replaces: u64,
     pub cluster_key: [u8; 32],
     pub add: Vec<ClientKey>,

@@ -38,6 +38,13 @@ pub enum KeyShelf {
     HoursByMinute = 4,
 }
 
+/// The numbers of the periods of a shelf whose keys are valid.
+struct ValidPeriods {
+    oldest: u64,
+    /// The period for new keys.
+    newest: u64,
+}
+
 impl KeyShelf {
     /// Returns the shelves of a lifetime at a level. New records go to the first one.
     pub(crate) fn all(lifetime: KeyLifetime, level: u32) -> &'static [Self] {
@@ -52,22 +59,23 @@ impl KeyShelf {
         matches!(self, Self::MinutesByMinute | Self::HoursByMinute)
     }
 
-    /// Returns the numbers of the oldest period whose keys are valid, and of the period for new keys.
-    ///
     /// On the key clock, a key counts as a minute younger than it is. So a repeat that the client sent in time has a
     /// minute to reach the log.
-    fn valid_numbers(self, minute: u64, level: u32) -> (u64, u64) {
+    fn valid_periods(self, minute: u64, level: u32) -> ValidPeriods {
         let lifetime = if matches!(self, Self::Minutes | Self::MinutesByMinute) { 5 } else { 60 };
         if self.is_by_minute() {
-            return (minute.saturating_sub(lifetime + 1), minute);
+            return ValidPeriods { oldest: minute.saturating_sub(lifetime + 1), newest: minute };
         }
-        let newest = minute.saturating_add((level >= levels::KEY_CLOCK).into()) / lifetime;
-        ((minute / lifetime).saturating_sub(1), newest)
+        let grace_minutes = if level >= levels::KEY_CLOCK { 1 } else { 0 };
+        ValidPeriods {
+            oldest: (minute / lifetime).saturating_sub(1),
+            newest: minute.saturating_add(grace_minutes) / lifetime,
+        }
     }
 
     /// Returns the oldest period whose keys are valid.
     pub(crate) fn oldest(self, minute: u64, level: u32) -> KeyPeriod {
-        KeyPeriod { shelf: self, number: self.valid_numbers(minute, level).0 }
+        KeyPeriod { shelf: self, number: self.valid_periods(minute, level).oldest }
     }
 }
 
@@ -82,7 +90,7 @@ impl KeyPeriod {
     /// Returns the period for new keys.
     pub(crate) fn current(lifetime: KeyLifetime, minute: u64, level: u32) -> Self {
         let shelf = KeyShelf::all(lifetime, level)[0];
-        Self { shelf, number: shelf.valid_numbers(minute, level).1 }
+        Self { shelf, number: shelf.valid_periods(minute, level).newest }
     }
 
     /// Returns the periods whose keys are valid, but that get no new ones. The newest comes first.
@@ -92,9 +100,10 @@ impl KeyPeriod {
         level: u32,
     ) -> impl Iterator<Item = Self> {
         let valid = KeyShelf::all(lifetime, level).iter().flat_map(move |&shelf| {
-            let (oldest, newest) = shelf.valid_numbers(minute, level);
+            let ValidPeriods { oldest, newest } = shelf.valid_periods(minute, level);
             (oldest..=newest).rev().map(move |number| Self { shelf, number })
         });
+        // The first one is the current period.
         valid.skip(1)
     }
 
@@ -168,7 +177,8 @@ impl StoredKeys {
     /// # Errors
     /// If the state cannot be read, or if a record is damaged.
     pub fn of(state: &dyn StateView) -> Result<Self, Fault> {
-        let (mut found, level) = (Self::None, query::levels(state)?.core);
+        let level = query::levels(state)?.core;
+        let mut found = Self::None;
         if level < levels::KEY_CLOCK {
             return Ok(found);
         }
@@ -178,8 +188,8 @@ impl StoredKeys {
                 let first_valid = shelf.oldest(minute, level).start();
                 let (start, end) = KeyPeriod { shelf, number: u64::MAX }.records_before(state)?;
                 state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
-                    found =
-                        found.max(if *key < *first_valid { Self::Expired } else { Self::Valid });
+                    let oldest = if *key < *first_valid { Self::Expired } else { Self::Valid };
+                    found = found.max(oldest);
                     Visit::Stop
                 })?;
             }

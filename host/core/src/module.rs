@@ -4,6 +4,7 @@
 //! implement them with native code.
 
 use std::fmt;
+use std::ops::Deref;
 
 use crate::context::CallContext;
 use crate::state::Fault;
@@ -49,6 +50,22 @@ pub enum Export {
     UserCommand,
     /// `_quorate_user_query`
     UserQuery,
+}
+
+/// Kind of a payload, for conversions from and to JSON. The number is part of the module ABI.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum PayloadKind {
+    Command = 1,
+    /// The response to a command.
+    Response = 2,
+    Query = 3,
+    /// The answer to a query.
+    Answer = 4,
+    /// A request from the cluster to a client.
+    Request = 5,
+    /// The payload of an application error.
+    Error = 6,
 }
 
 /// Reason why a module call failed. The numbers are part of the replicated state and of its hash,
@@ -204,6 +221,70 @@ pub trait Modules: fmt::Debug + Send + Sync {
         hash: ModuleHash,
         limits: &ModuleLimits,
     ) -> Result<Box<dyn Instance>, Fault>;
+}
+
+/// Creates instances with a closure, and leaves everything else to the inner [`Modules`].
+///
+/// The closure usually wraps an instance of the inner modules, to observe or change its calls.
+pub struct WithInstances<M, F> {
+    modules: M,
+    instantiate: F,
+}
+
+impl<M, F> WithInstances<M, F>
+where
+    F: Fn(ModuleHash, &ModuleLimits) -> Result<Box<dyn Instance>, Fault>,
+{
+    /// `modules` is a pointer, such as `&Engine` or `Arc<dyn Modules>`.
+    pub fn new(modules: M, instantiate: F) -> Self {
+        Self { modules, instantiate }
+    }
+}
+
+impl<M: fmt::Debug, F> fmt::Debug for WithInstances<M, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("WithInstances").field(&self.modules).finish()
+    }
+}
+
+impl<M, F> Modules for WithInstances<M, F>
+where
+    M: Deref<Target: Modules> + fmt::Debug + Send + Sync,
+    F: Fn(ModuleHash, &ModuleLimits) -> Result<Box<dyn Instance>, Fault> + Send + Sync,
+{
+    fn load(
+        &self,
+        hash: ModuleHash,
+        code: &[u8],
+        limits: &ModuleLimits,
+    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
+        self.modules.load(hash, code, limits)
+    }
+
+    fn load_ahead(
+        &self,
+        hash: ModuleHash,
+        code: &[u8],
+        limits: &ModuleLimits,
+    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
+        self.modules.load_ahead(hash, code, limits)
+    }
+
+    fn is_loaded(&self, hash: ModuleHash) -> bool {
+        self.modules.is_loaded(hash)
+    }
+
+    fn level_max(&self) -> u32 {
+        self.modules.level_max()
+    }
+
+    fn instantiate(
+        &self,
+        hash: ModuleHash,
+        limits: &ModuleLimits,
+    ) -> Result<Box<dyn Instance>, Fault> {
+        (self.instantiate)(hash, limits)
+    }
 }
 
 /// An instance of a module, with its own memory. It serves operations of one log entry.

@@ -4,7 +4,7 @@
 
 /// Longest JSON of a user, in bytes.
 pub const JSON_BYTES_MAX: usize = 16 << 10;
-/// Stands in the place of the user in the query of a visitor.
+/// Stands in for the user in the query of a visitor.
 pub const VISITOR: &str = "null";
 /// Code of the application error with which a module refuses a user.
 pub const FORBIDDEN: u32 = 0xffff_000c;

@@ -9,8 +9,12 @@ use quorate_core::{levels, query};
 use crate::support::*;
 
 fn key(name: &str, byte: u8) -> ClientKey {
-    let (name, added_by) = (name.to_owned(), "op".to_owned());
-    ClientKey { name, key: [byte; 32], rights: Rights::QueryOnly, added_by }
+    ClientKey {
+        name: name.to_owned(),
+        key: [byte; 32],
+        rights: Rights::QueryOnly,
+        added_by: "op".to_owned(),
+    }
 }
 
 fn revoked(name: &str, byte: u8) -> RevokedKey {
@@ -20,6 +24,7 @@ fn revoked(name: &str, byte: u8) -> RevokedKey {
 #[test]
 fn change_applies_only_to_the_version_that_it_was_made_for() {
     let mut machine = Machine::new();
+    // Applies a change for the version `replaces`. Returns its result, and the list afterwards.
     let mut apply = |replaces, add, revoke| {
         let change = AccessChange { replaces, cluster_key: [9; 32], add, revoke };
         let result = machine.one(Operation::ChangeAccess(change));
@@ -41,7 +46,8 @@ fn change_applies_only_to_the_version_that_it_was_made_for() {
 
 #[test]
 fn encodings_never_change() {
-    let (add, revoke) = (vec![key("a", 1)], vec![revoked("b", 2)]);
+    let add = vec![key("a", 1)];
+    let revoke = vec![revoked("b", 2)];
     let change = AccessChange { replaces: 0, cluster_key: [9; 32], add, revoke };
     #[rustfmt::skip]
     let fields = [

@@ -18,6 +18,7 @@ use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 use crate::keyed_commands::{header, kept, keyed, pass};
 use crate::support::*;
 
+/// The position of a command that runs only `after` that number. Its client has the responses below `lowest_pending`.
 fn at(number: u64, after: Option<u64>, lowest_pending: u64) -> SequencePosition {
     SequencePosition { sequence: [9; 16], number, lowest_pending, after, has_key: false }
 }
@@ -26,6 +27,7 @@ fn numbered(position: SequencePosition) -> Operation {
     keyed(KeyedCommandHeader { position: Some(position), ..header(1) }, &[])
 }
 
+/// The refusal of a command that is out of order.
 fn expects(number: u64) -> OperationResult {
     refused(Refusal::OutOfOrder { expected: RequestId(number) })
 }
@@ -33,7 +35,8 @@ fn expects(number: u64) -> OperationResult {
 #[test]
 fn command_waits_for_the_one_before_it() {
     let mut machine = Machine::new();
-    let (first, second) = (|| numbered(at(1, Some(0), 1)), || numbered(at(2, Some(1), 1)));
+    let first = || numbered(at(1, Some(0), 1));
+    let second = || numbered(at(2, Some(1), 1));
     assert_eq!(machine.one(second()), expects(1));
     assert_eq!(machine.results(vec![first(), second()]), [success(6, b""), success(6, b"")]);
     assert_eq!(machine.results(vec![second(), first()]), [success(6, b""), success(6, b"")]);
@@ -194,12 +197,16 @@ fn position_needs_its_level_and_has_a_fixed_encoding() {
 
 /// A view with filters, as a node has it. Counts the reads.
 #[derive(Debug)]
-struct FilteredView(Arc<dyn StateView>, Arc<KeyFilters>, AtomicUsize);
+struct FilteredView {
+    state: Arc<dyn StateView>,
+    filters: Arc<KeyFilters>,
+    reads: AtomicUsize,
+}
 
 impl StateView for FilteredView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        self.2.fetch_add(1, Ordering::Relaxed);
-        self.0.get(key)
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.state.get(key)
     }
 
     fn scan(
@@ -209,11 +216,11 @@ impl StateView for FilteredView {
         order: Order,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
-        self.0.scan(start, end, order, visit)
+        self.state.scan(start, end, order, visit)
     }
 
     fn key_filters(&self) -> Option<&KeyFilters> {
-        Some(&self.1)
+        Some(&self.filters)
     }
 }
 
@@ -224,12 +231,16 @@ fn apply_both(
     operations: Vec<Operation>,
 ) -> (Vec<OperationResult>, usize) {
     let entry = machine.next_entry(operations);
-    let view = Arc::new(FilteredView(machine.state.clone(), filters.clone(), AtomicUsize::new(0)));
+    let view = Arc::new(FilteredView {
+        state: machine.state.clone(),
+        filters: filters.clone(),
+        reads: AtomicUsize::new(0),
+    });
     let base: Arc<dyn StateView> = view.clone();
     let filtered = apply(&base, &machine.modules, machine.index + 1, &entry).unwrap();
     let plain = machine.apply_bytes(entry);
     assert_eq!((&filtered.results, filtered.hash), (&plain.results, plain.hash));
-    (plain.results, view.2.load(Ordering::Relaxed))
+    (plain.results, view.reads.load(Ordering::Relaxed))
 }
 
 fn with_key(key: u32, lifetime: KeyLifetime) -> Operation {
@@ -238,7 +249,8 @@ fn with_key(key: u32, lifetime: KeyLifetime) -> Operation {
 
 #[test]
 fn new_key_is_not_searched_in_past_periods() {
-    let (mut machine, filters) = (Machine::new(), Arc::default());
+    let mut machine = Machine::new();
+    let filters = Arc::default();
     let commands =
         |minute: u32| (0..100).map(move |key| with_key(minute * 100 + key, KeyLifetime::Hours));
     for minute in 0..20 {
@@ -280,9 +292,14 @@ proptest! {
         raised_at in 0..5_usize,
         restarted_at in 0..25_usize,
     ) {
-        let (mut machine, mut filters) = (Machine::at_first_level(), Arc::default());
+        let mut machine = Machine::at_first_level();
+        let mut filters = Arc::default();
         machine.one(raise_level(levels::USERS));
-        let (mut minute, mut keys, mut numbers) = (0, BTreeMap::new(), BTreeMap::<u64, u64>::new());
+        let mut minute = 0;
+        // The log index and the minute at which each idempotency key was executed.
+        let mut keys = BTreeMap::new();
+        // The log index at which each number was executed.
+        let mut numbers = BTreeMap::<u64, u64>::new();
         let mut sequence_used_at = 0;
         for (position, steps) in entries.into_iter().enumerate() {
             if position == raised_at {
@@ -310,7 +327,8 @@ proptest! {
                         if index != *first {
                             let minutes = if lifetime == KeyLifetime::Hours { 60 } else { 5 };
                             prop_assert!(minute > *since + minutes + 1, "key {key} ran again");
-                            (*first, *since) = (index, minute);
+                            *first = index;
+                            *since = minute;
                         }
                     }
                     (Step::Numbered(position), Some(index)) => {

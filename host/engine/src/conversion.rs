@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use parking_lot::Mutex;
 use quorate_core::context::CallContext;
 use quorate_core::module::{
-    CallResult, Export, Instance as _, ModuleHash, ModuleLimits, ModuleReturn, Trap,
+    CallResult, Export, Instance as _, ModuleHash, ModuleLimits, ModuleReturn, PayloadKind, Trap,
 };
 
-use crate::engine::{Engine, PayloadKind, QueryError};
+use crate::engine::{Engine, QueryError};
 use crate::instance::WasmInstance;
 
 /// Limits of [`Engine::convert_briefly`]. They allow about 0.1 ms of work.

@@ -90,7 +90,8 @@ impl Diagnostic {
 /// Returns the first part of the key in the input of a timer. Both libraries put the name of the timers there, and
 /// then a zero byte. The rest is data of the module.
 fn timer_name(body: &[u8]) -> Option<&[u8]> {
-    let (length, rest) = body.get(size_of::<u64>()..)?.split_first_chunk()?;
+    let after_time = body.get(size_of::<u64>()..)?;
+    let (length, rest) = after_time.split_first_chunk()?;
     let key = rest.get(..u32::from_le_bytes(*length) as usize)?;
     Some(key.split(|byte| *byte == 0).find(|part| !part.is_empty()).unwrap_or_default())
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU32;
 use parking_lot::Mutex;
 use quorate_core::module::{
     CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
+    PayloadKind,
 };
 use quorate_core::state::Fault;
 use quorate_core::stored_modules;
@@ -53,20 +54,6 @@ pub enum QueryError {
     /// The node failed. The module may be fine.
     #[error(transparent)]
     Fault(#[from] Fault),
-}
-
-/// Kind of a payload, for conversions from and to JSON. The number is part of the guest ABI.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum PayloadKind {
-    Command = 1,
-    Response = 2,
-    Query = 3,
-    /// Answer to a query.
-    Answer = 4,
-    /// Request from the cluster to a client.
-    Request = 5,
-    ApplicationError = 6,
 }
 
 /// Loads and runs modules. Implements [`Modules`] for operations of the log.

@@ -4,14 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::context::{CallContext, CallError};
-use quorate_core::module::{CallResult, Export, Instance, ModuleReturn, Trap};
+use quorate_core::module::{CallResult, Export, Instance, ModuleReturn, PayloadKind, Trap};
 use quorate_core::state::Fault;
 use serde::de::IgnoredAny;
 use wasmtime::{Memory, ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
 
 use crate::compiled_module::{CompiledModule, EXPORTS};
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, function_name};
-use crate::engine::PayloadKind;
 use crate::guest::{Guest, HostError};
 use crate::imports::checked_range;
 use crate::recursion::WRAPPER_NAME;
@@ -266,7 +265,7 @@ fn convert_json(export: Export, input: &[u8]) -> ModuleReturn {
     /// The same code as in `quorate-guest`.
     const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
     let (kind, payload) = input.split_first().unwrap_or((&0, input));
-    if export == Export::PayloadToJson && *kind == PayloadKind::ApplicationError as u8 {
+    if export == Export::PayloadToJson && *kind == PayloadKind::Error as u8 {
         let text = serde_json::Value::from(String::from_utf8_lossy(payload));
         return ModuleReturn::Success(text.to_string().into_bytes());
     }

@@ -40,5 +40,5 @@ pub use diagnostics::{
     Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LOG_LINES_MAX, LogLevel,
     TracingDiagnostics,
 };
-pub use engine::{Config, Engine, PayloadKind, QueryError};
+pub use engine::{Config, Engine, QueryError};
 pub use query_runner::QueryRunner;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{CallResult, Export, Instance, Trap};
+use quorate_core::module::{CallResult, Export, Instance, PayloadKind, Trap};
 use quorate_core::state::Fault;
 
-use crate::PayloadKind;
 use crate::compiled_module::CompiledModule;
 use crate::engine::QueryError;
 use crate::guest::Guest;

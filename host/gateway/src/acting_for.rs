@@ -1,32 +1,46 @@
-//! The client for which a node uses a connection to the leader.
+//! Tells the leader on whose behalf a node uses a connection.
+//!
+//! A node forwards the requests of its HTTP clients to the leader. It authenticates with its own key, so the leader
+//! cannot see who the client is. Each such connection therefore begins with `ActFor` messages, which name the client.
 
 use quorate_protocol::v2::ClientMessage;
 
-/// Marks an ActFor that has a key in place of a name. No name has a colon.
+/// An `ActFor` message has a single string. This prefix marks a public key in it. No client has a colon in its name.
 const KEY_PREFIX: &str = "key:";
 
+/// The client on whose behalf a node uses a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActingFor {
     /// Empty if the client has no name.
     pub name: String,
-    /// Lets the leader refuse a key whose revocation the node has not applied yet.
+    /// The client's public key. With it, the leader can enforce a revocation that the node has not applied yet.
     pub key: Option<[u8; 32]>,
 }
 
 impl ActingFor {
-    /// Returns the messages with which the connection begins. The name comes last, because the leader of an older
-    /// release takes the key for a name, too.
+    /// Returns the messages with which the connection begins: one with the key, if there is one, and one with the name.
+    ///
+    /// The name must come last. A leader of an older release reads every `ActFor` as a name, and keeps the last one.
     pub fn messages(&self) -> impl Iterator<Item = ClientMessage> + use<> {
-        let key = self.key.map(|key| format!("{KEY_PREFIX}{}", hex::encode(key)));
-        key.into_iter().chain([self.name.clone()]).map(|client| ClientMessage::ActFor { client })
+        let mut messages = Vec::new();
+        if let Some(key) = self.key {
+            let client = format!("{KEY_PREFIX}{}", hex::encode(key));
+            messages.push(ClientMessage::ActFor { client });
+        }
+        messages.push(ClientMessage::ActFor { client: self.name.clone() });
+        messages.into_iter()
     }
 
-    /// Takes the content of one of [`Self::messages`].
+    /// Stores the string of one of [`Self::messages`], on the leader's side.
     pub(crate) fn receive(&mut self, client: String) {
-        let key = || hex::decode(client.strip_prefix(KEY_PREFIX)?).ok()?.try_into().ok();
-        match key() {
+        match parse_key(&client) {
             Some(key) => self.key = Some(key),
             None => self.name = client,
         }
     }
+}
+
+fn parse_key(text: &str) -> Option<[u8; 32]> {
+    let digits = text.strip_prefix(KEY_PREFIX)?;
+    hex::decode(digits).ok()?.try_into().ok()
 }

@@ -1,15 +1,20 @@
-//! Shares the apply thread between commands and the timers with which a module works through a table.
+//! Paces the background work of a module, so that it leaves most of the apply thread to commands.
 //!
-//! Steps run one at a time. On an idle cluster, the next one follows at once. Otherwise commands first get
-//! several times as long as the step took.
+//! A module upgrades the rows of a table, or fills an index, in many small *steps*. Each step is a timer of the module,
+//! which the leader proposes as an operation. The leader decides here when the next step may begin.
+//!
+//! The work is idle, running or paused. Only one step runs at a time, and a pause follows each step. If no command was
+//! applied meanwhile, the pause is minimal. Otherwise it is several times as long as the step took.
 
 use std::time::Duration;
 
 use quorate_runtime::drive::Instant;
 
-/// Commands get this multiple of a step's time. Followers apply a step later than the leader, so it holds up more
-/// than its own time.
-const COMMANDS_SHARE: u32 = 3;
+/// The pause for commands, as a multiple of the time that the step took. Followers apply a step later than the leader,
+/// so a step delays commands for longer than its own duration.
+const PAUSE_FACTOR: u32 = 3;
+/// The libraries of modules set the timer of the next step a millisecond ahead.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Limits the pause after a step that was slow for another reason, such as a slow disk.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -19,25 +24,32 @@ pub(super) struct BackgroundPace {
     running_since: Option<Instant>,
     /// The end of the pause after the last step.
     pub(super) paused_until: Option<Instant>,
-    /// Commands were applied since the previous step ended.
+    /// True if commands were applied since the previous step ended.
     pub(super) has_commands: bool,
 }
 
 impl BackgroundPace {
-    /// Returns true if a step may begin, and notes that it has.
+    /// Returns true if a step may begin now. The step then counts as running.
     pub(super) fn try_begin(&mut self, now: Instant) -> bool {
-        if self.running_since.is_some() || self.paused_until.is_some_and(|until| now < until) {
+        let is_running = self.running_since.is_some();
+        let is_paused = self.paused_until.is_some_and(|until| now < until);
+        if is_running || is_paused {
             return false;
         }
         self.running_since = Some(now);
         true
     }
 
+    /// Begins the pause after a step.
     pub(super) fn step_ended(&mut self, now: Instant) {
-        let took = self.running_since.take().map_or(Duration::ZERO, |since| now - since);
-        let share = if std::mem::take(&mut self.has_commands) { COMMANDS_SHARE } else { 0 };
-        // The libraries set the next timer a millisecond ahead.
-        self.paused_until = Some(now + (share * took).clamp(Duration::from_millis(1), PAUSE_MAX));
+        let began = self.running_since.take().unwrap_or(now);
+        let pause = if self.has_commands {
+            (PAUSE_FACTOR * (now - began)).clamp(PAUSE_MIN, PAUSE_MAX)
+        } else {
+            PAUSE_MIN
+        };
+        self.paused_until = Some(now + pause);
+        self.has_commands = false;
     }
 }
 

@@ -91,7 +91,8 @@ pub(super) struct Batcher {
     entries_in_flight: usize,
     /// Operations in those entries.
     operations_in_flight: usize,
-    /// Only one operation may be in flight, so that the next one waits for the disk space that this one needs.
+    /// True while the disk is nearly full. Only one operation may be in flight then, so that the disk space which it
+    /// uses is known before the next one is proposed.
     pub(super) is_serial: bool,
 }
 
@@ -136,18 +137,19 @@ impl Batcher {
     /// goes at once, the second when it is as large as the first, and others when they are large.
     pub(super) fn is_ready(&self) -> bool {
         match self.entries_in_flight {
-            0 => self.is_waiting(1),
+            0 => self.has_queued(1),
             _ if self.is_serial => false,
-            1 => self.is_waiting(self.operations_in_flight.min(WORTH_OPERATIONS)),
-            2..ENTRIES_IN_FLIGHT_MAX => self.is_waiting(WORTH_OPERATIONS),
+            1 => self.has_queued(self.operations_in_flight.min(WORTH_OPERATIONS)),
+            2..ENTRIES_IN_FLIGHT_MAX => self.has_queued(WORTH_OPERATIONS),
             _ => false,
         }
     }
 
     /// Returns true if this many operations, or many bytes of them, are queued.
-    fn is_waiting(&self, operations: usize) -> bool {
+    fn has_queued(&self, operations: usize) -> bool {
         let queues = self.run_queue.iter().filter_map(|id| self.queues.get(id));
-        let (mut found, mut bytes) = (0, 0);
+        let mut found = 0;
+        let mut bytes = 0;
         for queued in self.internal.iter().chain(queues.flatten()) {
             found += 1;
             bytes += queued.operation.bytes_bound();
@@ -158,15 +160,15 @@ impl Batcher {
         false
     }
 
-    /// Returns the next entry, or `None` if it should wait. With `holds_size`, core refuses
-    /// commands of this entry that let the data grow.
-    pub(super) fn next_entry(&mut self, holds_size: bool) -> Option<Batch> {
+    /// Returns the next entry, or `None` if it should wait. With `refuses_growth`, `core` refuses
+    /// those commands of this entry that would make the data larger.
+    pub(super) fn next_entry(&mut self, refuses_growth: bool) -> Option<Batch> {
         if !self.is_ready() {
             return None;
         }
         let mut batch = self.fill_batch();
-        if holds_size {
-            batch.hold_size();
+        if refuses_growth {
+            batch.refuse_growth();
         }
         self.entries_in_flight += 1;
         self.operations_in_flight += batch.operations.len();
@@ -206,7 +208,7 @@ impl Batcher {
 pub(super) struct Batch {
     pub(super) operations: Vec<Operation>,
     pub(super) requesters: Vec<Requester>,
-    /// Has room for only one operation.
+    /// True if the entry may have only one operation. See [`Batcher::is_serial`].
     is_single: bool,
     bytes: usize,
 }
@@ -230,7 +232,8 @@ impl Batch {
             let bytes = next.operation.bytes_bound();
             // Check the turn before the room. Otherwise a queue whose next operation does not fit
             // stays in front, and is first in the next entry too.
-            if taken_bytes > 0 && (self.is_single || taken_bytes + bytes > turn_bytes) {
+            let exceeds_turn = self.is_single || taken_bytes + bytes > turn_bytes;
+            if taken_bytes > 0 && exceeds_turn {
                 return Taken::Turn;
             }
             if !self.has_room(&next.operation, bytes) {
@@ -258,7 +261,7 @@ impl Batch {
             && self.bytes + bytes <= ENTRY_BYTES_MAX
     }
 
-    fn hold_size(&mut self) {
+    fn refuse_growth(&mut self) {
         if self.operations.first().is_some_and(|first| !first.must_be_alone()) {
             self.operations.insert(0, Operation::RefuseGrowth);
             self.requesters.insert(0, Requester::Nobody);
@@ -329,7 +332,8 @@ mod tests {
         let mut batcher = batcher((0..100).map(|_| (1, command(10_000))));
         batcher.push(ConnectionId::Socket(2), command(1));
         let batch = batcher.next_entry(false).unwrap();
-        let first_short = batch.operations.iter().position(|it| it.bytes_bound() < 10_000);
+        let first_short =
+            batch.operations.iter().position(|operation| operation.bytes_bound() < 10_000);
         assert_eq!(first_short, Some(6));
     }
 

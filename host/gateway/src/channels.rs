@@ -3,7 +3,11 @@
 //! A connection serves one session, and each stream of the HTTP API has a session. With channels, thousands
 //! of streams take only a few of the leader's connections. The gateway sees each channel as a connection.
 //!
-//! A carrier begins with a [negotiation](crate::negotiation). All later messages are [`ChannelFrame`]s.
+//! A new socket of a node, or one without a key, is a *candidate*. If its first message is the
+//! [offer of channels](crate::negotiation), it becomes a *carrier*, and all its later messages are [`ChannelFrame`]s.
+//! Any other first message makes it an ordinary connection for good.
+//!
+//! This file has the gateway's side. The side that opens channels is `host/http/src/link/carriers.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +16,16 @@ use bytes::Bytes;
 use crate::client_socket::{Caller, ClientSocketEvent, ConnectionId};
 use crate::negotiation::offer_channels;
 
-/// Open channels of one carrier.
+/// The most channels that one carrier may have open.
 pub const CHANNELS_MAX: usize = 64;
 
 /// A message of a carrier: a tag, the number of a channel, and data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelFrame<'a> {
-    /// Only to the gateway. The number is higher than all before.
+    /// Sent only to the gateway. The number must be higher than that of every earlier channel of the carrier.
     Open(u16),
     Data(u16, &'a [u8]),
-    /// To the gateway, the last frame of a channel. From the gateway, a request for that frame.
+    /// Sent to the gateway, it is the last frame of a channel. Sent by the gateway, it asks for that last frame.
     Close(u16),
 }
 
@@ -71,14 +75,16 @@ struct Carrier {
     remote: String,
     caller: Option<Caller>,
     open: BTreeSet<u16>,
+    /// The number of the channel that was opened last.
     newest: Option<u16>,
 }
 
 impl Demultiplexer {
     pub(crate) fn connected(&mut self, socket: u64, remote: String, caller: Option<Caller>) {
         if caller.as_ref().is_none_or(Caller::is_node) {
-            let (remote, caller) = (remote.clone(), caller.clone());
-            self.candidates.insert(socket, Carrier { remote, caller, ..Carrier::default() });
+            let candidate =
+                Carrier { remote: remote.clone(), caller: caller.clone(), ..Carrier::default() };
+            self.candidates.insert(socket, candidate);
         }
         let id = ConnectionId::Socket(socket);
         self.events.push(ClientSocketEvent::Connected { id, remote, caller });
@@ -88,7 +94,9 @@ impl Demultiplexer {
         if let Some(carrier) = self.carriers.get_mut(&socket) {
             return carrier.received(socket, &frame, &mut self.events);
         }
-        if let Some(carrier) = self.candidates.remove(&socket).filter(|_| frame == offer_channels())
+        // Only the first message counts, so the socket stops being a candidate in any case.
+        if let Some(carrier) = self.candidates.remove(&socket)
+            && frame == offer_channels()
         {
             self.carriers.insert(socket, carrier);
             return Some(CarrierAction::Accept);
@@ -99,14 +107,22 @@ impl Demultiplexer {
 
     pub(crate) fn disconnected(&mut self, socket: u64) {
         self.candidates.remove(&socket);
-        let open = self.carriers.remove(&socket).into_iter().flat_map(|carrier| carrier.open);
-        let channels = open.map(|channel| ConnectionId::Channel { socket, channel });
-        self.events.extend(channels.map(|id| ClientSocketEvent::CarrierLost { id }));
+        if let Some(carrier) = self.carriers.remove(&socket) {
+            for channel in carrier.open {
+                let id = ConnectionId::Channel { socket, channel };
+                self.events.push(ClientSocketEvent::CarrierLost { id });
+            }
+        }
         self.events.push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
     }
 }
 
 impl Carrier {
+    fn may_open(&self, channel: u16) -> bool {
+        let is_new = self.newest.is_none_or(|newest| channel > newest);
+        is_new && self.open.len() < CHANNELS_MAX
+    }
+
     fn received(
         &mut self,
         socket: u64,
@@ -115,17 +131,20 @@ impl Carrier {
     ) -> Option<CarrierAction> {
         let id = |channel| ConnectionId::Channel { socket, channel };
         let event = match ChannelFrame::decode(frame) {
-            Some(ChannelFrame::Open(channel))
-                if Some(channel) > self.newest && self.open.len() < CHANNELS_MAX =>
-            {
-                if self.newest.replace(channel).is_none() {
-                    // The gateway would close the carrier as a silent connection.
+            Some(ChannelFrame::Open(channel)) if self.may_open(channel) => {
+                if self.newest.is_none() {
+                    // From its first channel on, the gateway must forget the socket itself. Otherwise it would close
+                    // the socket as an idle connection.
                     events
                         .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
                 }
+                self.newest = Some(channel);
                 self.open.insert(channel);
-                let (remote, caller) = (self.remote.clone(), self.caller.clone());
-                ClientSocketEvent::Connected { id: id(channel), remote, caller }
+                ClientSocketEvent::Connected {
+                    id: id(channel),
+                    remote: self.remote.clone(),
+                    caller: self.caller.clone(),
+                }
             }
             Some(ChannelFrame::Data(channel, data)) if self.open.contains(&channel) => {
                 ClientSocketEvent::Message { id: id(channel), frame: frame.slice_ref(data) }

@@ -1,4 +1,7 @@
 //! Decodes the messages of clients, and passes each to the part of the gateway that handles it.
+//!
+//! Any node answers requests for the topology, and stale queries. Everything else needs the leader, so other nodes
+//! redirect the client. A client that breaks the protocol loses its connection.
 
 use bytes::Bytes;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -40,10 +43,10 @@ impl Gateway {
         }
         connection.version = Some(version);
         match wire::decode(version, frame) {
-            Ok(Some(Request::Message(message, position))) => {
+            Ok(Some(Request::Message { message, position })) => {
                 self.handle_request(id, message, position)
             }
-            Ok(Some(Request::ForUser(message, position))) => {
+            Ok(Some(Request::ForUser { message, position })) => {
                 self.handle_for_user(id, message, position)
             }
             Ok(Some(Request::QueryV1 { correlation, payload })) => {
@@ -136,14 +139,19 @@ impl Gateway {
         }
     }
 
+    /// Handles a command or query that a node sends on behalf of a user, whose token the node has checked.
     fn handle_for_user(
         &mut self,
         id: ConnectionId,
         message: UserMessage,
         position: Option<SequencePosition>,
     ) {
-        let caller = self.clients.connections.get(id).and_then(|it| it.caller.as_ref());
-        if !caller.map_or(self.deps.options.accepts_test_users, Caller::is_node) {
+        let connection = self.clients.connections.get(id);
+        let may_name_users = match connection.and_then(|connection| connection.caller.as_ref()) {
+            Some(caller) => caller.is_node(),
+            None => self.deps.options.accepts_test_users,
+        };
+        if !may_name_users {
             self.count_refused(id, "not-a-node", &"only nodes may name a user");
             return self.close_for_protocol_error(id);
         }
@@ -175,7 +183,9 @@ impl Gateway {
     }
 
     fn redirect_command(&mut self, id: ConnectionId, request: RequestId) {
-        if self.clients.connections.get(id).is_some_and(|it| it.version == Some(Version::V2)) {
+        let version = self.clients.connections.get(id).and_then(|connection| connection.version);
+        // Version 1 has no response that names the leader, so its clients lose their connection instead.
+        if version == Some(Version::V2) {
             self.clients.respond(
                 id,
                 CommandId::InSession(request),
@@ -189,10 +199,11 @@ impl Gateway {
 
     /// Records the client for which a node of the cluster uses a connection.
     fn act_for(&mut self, id: ConnectionId, client: String) {
-        let connection = self.clients.connections.get_mut(id);
-        match connection.filter(|it| it.caller.as_ref().is_some_and(Caller::is_node)) {
-            Some(connection) => connection.acts_for.receive(client),
-            None => self.close_for_protocol_error(id),
+        match self.clients.connections.get_mut(id) {
+            Some(connection) if connection.caller.as_ref().is_some_and(Caller::is_node) => {
+                connection.acts_for.receive(client);
+            }
+            _ => self.close_for_protocol_error(id),
         }
     }
 

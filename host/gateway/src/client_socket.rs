@@ -28,6 +28,7 @@ impl ConnectionId {
     pub fn number(self) -> u64 {
         match self {
             Self::Socket(number) => number,
+            // The two highest bits tell the kinds apart.
             Self::Memory(number) => 1 << 62 | number,
             Self::Channel { socket, channel } => 1 << 63 | socket << u16::BITS | u64::from(channel),
         }
@@ -79,15 +80,14 @@ impl Caller {
     /// Applies [`Caller::check_session`] to an existing session. The rights of its client may have changed.
     ///
     /// # Errors
-    /// The outer error if the data cannot be read.
+    /// The outer error if the data cannot be read. The inner error is the reason for the client.
     pub fn check_existing_session(
         &self,
         state: &dyn StateView,
         session: SessionId,
     ) -> Result<Result<(), String>, Fault> {
-        Ok(query::session(state, session)?.map_or(Ok(()), |(profile, _)| {
-            self.check_session(profile.capabilities.keys().map(String::as_str))
-        }))
+        let Some((profile, _)) = query::session(state, session)? else { return Ok(Ok(())) };
+        Ok(self.check_session(profile.capabilities.keys().map(String::as_str)))
     }
 
     pub(super) fn is_node(&self) -> bool {
@@ -113,7 +113,8 @@ pub enum ClientSocketEvent {
     Disconnected {
         id: ConnectionId,
     },
-    /// The last event of a channel whose carrier has ended. The client behind the other node may be well.
+    /// The last event of a channel whose carrier has ended. Only the node in between may have failed, so this
+    /// says nothing about the client behind it.
     CarrierLost {
         id: ConnectionId,
     },

@@ -29,7 +29,7 @@ pub(super) struct Clients {
     pub(super) connections: Connections,
     /// The leader, as clients are told.
     pub(super) leadership: Leadership,
-    /// Current only while this node leads.
+    /// Up to date only while this node leads.
     pub(super) revoked: RevokedKeys,
 }
 
@@ -39,15 +39,16 @@ impl Clients {
         let connection = self.connections.get(id)?;
         match &connection.caller {
             Some(caller) if caller.is_node() => {
-                Some(connection.acts_for.name.clone()).filter(|name| !name.is_empty())
+                let name = &connection.acts_for.name;
+                if name.is_empty() { None } else { Some(name.clone()) }
             }
             caller => caller.as_ref().map(|caller| caller.name.clone()),
         }
     }
 
     pub(super) fn has_right(&self, id: ConnectionId, right: fn(&Caller) -> bool) -> bool {
-        let connection = self.connections.get(id).filter(|it| !self.revoked.has_key_of(it));
-        connection.is_some_and(|connection| connection.caller.as_ref().is_none_or(right))
+        let Some(connection) = self.connections.get(id) else { return false };
+        !self.revoked.has_key_of(connection) && connection.caller.as_ref().is_none_or(right)
     }
 
     /// Ends the request for a session that came with `nonce`. Returns the nonce for the answer, which
@@ -164,11 +165,11 @@ impl Clients {
 
     /// Answers a request for the topology, with which the client may also announce its revision.
     pub(super) fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
-        if let Some((revision, answer)) = negotiation::accept_revision(nonce)
+        if let Some(accepted) = negotiation::accept_revision(nonce)
             && let Some(connection) = self.connections.get_mut(id)
         {
-            connection.revision = revision;
-            nonce = answer;
+            connection.revision = accepted.client_revision;
+            nonce = accepted.answer_nonce;
         }
         let Topology { leader, members } = self.topology();
         self.send(id, ServerMessage::Topology { nonce, leader, members });
@@ -192,7 +193,8 @@ impl Clients {
     /// Closes the connections of all clients that have a session or wait for one.
     pub(super) fn redirect_all(&mut self, leader: Option<Member>) {
         let connections = self.connections.iter();
-        let clients = connections.filter(|(_, it)| it.binding.is_some() || it.opening.is_some());
+        let clients = connections
+            .filter(|(_, connection)| connection.binding.is_some() || connection.opening.is_some());
         for id in clients.map(|(id, _)| id).collect::<Vec<_>>() {
             self.close(id, SessionCloseReason::NotLeaderAnymore, leader.clone());
         }

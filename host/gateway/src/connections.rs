@@ -82,7 +82,8 @@ impl Connections {
             PendingQuota::CONNECTION_UNDER_LOAD
         };
         let connection = self.by_id.get_mut(&id);
-        let is_admitted = connection.is_some_and(|it| it.admit_command(command, bytes, quota));
+        let is_admitted =
+            connection.is_some_and(|connection| connection.admit_command(command, bytes, quota));
         if is_admitted {
             self.commands.add(bytes);
         }
@@ -128,7 +129,7 @@ impl Connections {
         }
     }
 
-    /// Returns connections that take up a place without a session. Searches only every few seconds.
+    /// Returns connections that have been silent for long, and have no session. Searches only every few seconds.
     pub(super) fn idle(&mut self, now: Instant) -> Vec<ConnectionId> {
         if now < self.next_sweep {
             return Vec::new();
@@ -137,7 +138,8 @@ impl Connections {
         let Some(since) = now.checked_sub(IDLE_TIME_MAX) else {
             return Vec::new();
         };
-        self.iter().filter(|(_, it)| it.is_idle_since(since)).map(|(id, _)| id).collect()
+        let idle = self.iter().filter(|(_, connection)| connection.is_idle_since(since));
+        idle.map(|(id, _)| id).collect()
     }
 }
 

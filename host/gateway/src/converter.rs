@@ -6,11 +6,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_core::module::{Export, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, Trap};
+use quorate_core::module::{
+    Export, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap,
+};
 use quorate_core::records::ActiveModule;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
-use quorate_engine::{Conversion, Engine, PayloadKind, QueryError};
+use quorate_engine::{Conversion, Engine, QueryError};
 use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;
 use quorate_storage::state::AppliedView;
@@ -80,7 +82,8 @@ impl Converter {
 
     /// Returns true if the active module is known not to have this export. It is known after a conversion.
     pub fn lacks_export(&self, view: &AppliedView, export: Export) -> bool {
-        self.active_module(view).is_ok_and(|it| self.engine.lacks_export(it.module.hash, export))
+        self.active_module(view)
+            .is_ok_and(|active| self.engine.lacks_export(active.module.hash, export))
     }
 
     /// Converts JSON to a payload of the active module. Also returns the hash of this module.
@@ -91,7 +94,8 @@ impl Converter {
         json: &str,
     ) -> Result<(ModuleHash, Vec<u8>), ConversionError> {
         let active = self.active_module(view)?;
-        let (module, export) = (active.module.hash, Export::PayloadFromJson);
+        let module = active.module.hash;
+        let export = Export::PayloadFromJson;
         let conversion = Conversion::new(module, &active.limits, export, kind, json.as_bytes());
         Ok((module, self.convert(view, module, conversion).await?))
     }
@@ -154,7 +158,8 @@ impl Converter {
         conversion: Conversion,
     ) -> Result<Result<ModuleReturn, Trap>, ConversionError> {
         let thread = Arc::clone(&self.threads).acquire_owned().await;
-        let (engine, view) = (Arc::clone(&self.engine), Arc::clone(view));
+        let engine = Arc::clone(&self.engine);
+        let view = Arc::clone(view);
         let run = move || {
             let _thread = thread;
             if !engine.is_loaded(module) {
@@ -172,9 +177,12 @@ impl Converter {
 
 /// Returns a result of a module with the codec `json`, which needs no conversion.
 fn result_as_json(kind: PayloadKind, payload: &[u8]) -> Option<&str> {
-    let is_result = matches!(kind, PayloadKind::Response | PayloadKind::Answer);
-    let json = str::from_utf8(payload).ok().filter(|_| is_result)?;
-    serde_json::from_str::<IgnoredAny>(json).is_ok().then_some(json)
+    if !matches!(kind, PayloadKind::Response | PayloadKind::Answer) {
+        return None;
+    }
+    let json = str::from_utf8(payload).ok()?;
+    let is_valid = serde_json::from_str::<IgnoredAny>(json).is_ok();
+    if is_valid { Some(json) } else { None }
 }
 
 /// Returns the module that was active at an entry, if its code is still stored.

@@ -1,4 +1,7 @@
-//! The tick: idle connections, timeouts of sessions, timers of the module, and repeated requests.
+//! The work that the gateway does at each tick of its clock.
+//!
+//! Every node closes idle connections, announces changes of the topology, and looks at the free disk space. The leader
+//! also expires sessions and idempotency keys, fires the timers of the module, and resends unacknowledged requests.
 
 use std::time::Duration;
 
@@ -32,6 +35,7 @@ impl Gateway {
         }
     }
 
+    /// Returns the time at which the next step of the module's [background work](crate::background_pace) may begin.
     pub(super) fn background_pause_end(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.timers.background.paused_until
@@ -49,6 +53,7 @@ impl Gateway {
 }
 
 impl Leader<'_> {
+    /// `late` is the delay of this tick, for example because the process was paused.
     fn tick(&mut self, now: Instant, late: Duration) {
         // Time counts against sessions only while this node could hear their clients. Without a
         // quorum it takes no keep-alives.
@@ -73,9 +78,8 @@ impl Leader<'_> {
     /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.
     pub(super) fn expire_sessions(&mut self) {
         self.state.is_confirming_expiry = false;
-        for (session, generation) in
-            self.state.sessions.start_expiry(self.deps.driver.now(), INTERNAL_MAX)
-        {
+        let overdue = self.state.sessions.start_expiry(self.deps.driver.now(), INTERNAL_MAX);
+        for (session, generation) in overdue {
             let operation = Operation::ExpireSession { session, generation };
             self.batcher.push_internal(operation, Requester::Expiry { session });
         }

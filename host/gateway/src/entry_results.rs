@@ -71,6 +71,7 @@ impl Clients {
     fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
             Requester::AdminProposal { reply } => {
+                // The operation may have changed the list of clients.
                 self.follow_revocations();
                 send_reply(reply, Ok(Proposed { index, result: result.clone() }));
             }
@@ -151,8 +152,9 @@ impl Clients {
 
 impl Leader<'_> {
     fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
-        self.state.timers.background.has_commands |=
-            requesters.iter().any(|requester| matches!(requester, Requester::Command { .. }));
+        if requesters.iter().any(|requester| matches!(requester, Requester::Command { .. })) {
+            self.state.timers.background.has_commands = true;
+        }
         for (requester, result) in requesters.into_iter().zip(&applied.results) {
             self.operation_completed(requester, applied.index, result);
         }
@@ -306,7 +308,7 @@ impl Leader<'_> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let now = self.deps.driver.now();
         let connection = self.clients.connections.get_mut(id);
-        let bound_to = connection.is_some().then_some(id);
+        let bound_to = if connection.is_some() { Some(id) } else { None };
         let earlier = self.state.sessions.bind(session, generation, timeout, bound_to, now);
         if let Some(other) = connection.and_then(|connection| connection.binding.replace(binding))
             && other.session != session

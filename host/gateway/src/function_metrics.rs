@@ -1,30 +1,35 @@
-//! Counts the calls of each command and query of the module, with their outcomes and times.
+//! Metrics for each *function* of the module, that is, for each of its commands and queries: the number of calls by
+//! outcome, and their duration.
 //!
-//! Every node applies a command, but only the node that has proposed it counts it. So neither followers nor a
-//! replay count. Labels come only from the schema, so callers cannot create series.
+//! Each function has its own Prometheus series. The names come only from the module's schema, so callers cannot create
+//! series. The series are created when a module becomes active, and removed when the active module lacks the function.
+//!
+//! Every node applies a command, but only the node that has proposed it counts it. So followers count nothing, and
+//! neither does a replay of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use quorate_core::entry::Operation;
-use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _};
+use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _, PayloadKind};
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
-use quorate_engine::{Conversion, Engine, PayloadKind, QueryError};
+use quorate_engine::{Conversion, Engine, QueryError};
 use quorate_protocol::v2::Outcome;
 use quorate_raft::types::AppliedEntry;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{CallOutcome, FunctionSeries, Metrics};
-use quorate_schema::{FunctionNames, Kind, Schema};
+use quorate_schema::{FunctionNames, Schema};
 use quorate_storage::state::StateStore;
 
 use crate::module_queries::DEADLINE_TICKS;
 
 /// The label of all payloads that call no function of the schema.
 const OTHER: &str = "(other)";
-const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
+/// Interval at which the node looks for a change of the active module.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
@@ -35,7 +40,7 @@ struct Shared {
     engine: Arc<Engine>,
     driver: Driver,
     metrics: Arc<Metrics>,
-    /// The active module, and for a moment those before it.
+    /// The series of the active module. Those of earlier modules stay until `remove_inactive` runs.
     modules: RwLock<Vec<Arc<ModuleSeries>>>,
 }
 
@@ -48,10 +53,18 @@ pub(crate) struct ModuleSeries {
     queries: SeriesByName,
 }
 
+/// The names of all functions of one module.
+#[derive(Default)]
+struct ModuleNames {
+    commands: FunctionNames,
+    queries: FunctionNames,
+}
+
+/// The series of all commands, or of all queries, of one module.
 #[derive(Debug)]
 struct SeriesByName {
     names: FunctionNames,
-    /// The metrics of each name, followed by those of [`OTHER`].
+    /// In the order of `names`. An additional last element is for [`OTHER`].
     series: Vec<FunctionSeries>,
 }
 
@@ -70,11 +83,12 @@ impl FunctionMetrics {
             {
                 self.load_on_thread(&state, active).await;
             }
-            self.0.driver.sleep(FOLLOW_PAUSE).await;
+            self.0.driver.sleep(FOLLOW_INTERVAL).await;
         }
     }
 
-    /// Counts the commands that the module has run for an entry of this node. A repeat does not run it.
+    /// Counts the commands of an entry that this node has proposed. A repeated command does not count, because it gets
+    /// the stored response, and the module does not run.
     pub(crate) async fn count_commands(
         &self,
         state: &StateStore,
@@ -102,15 +116,19 @@ impl FunctionMetrics {
         }
     }
 
+    /// Like [`Self::load`], but does not block the calling task.
     async fn load_on_thread(&self, state: &StateStore, module: ModuleHash) -> Arc<ModuleSeries> {
         if let Some(known) = self.known(module) {
             return known;
         }
-        let (this, view) = (self.clone(), state.view());
+        let this = self.clone();
+        let view = state.view();
         self.0.driver.blocking(move || this.load(&*view, module)).await
     }
 
-    /// Returns the series of a compiled module. Blocks the first time.
+    /// Returns the series of a compiled module. Blocks the first time, to read the names of its functions.
+    ///
+    /// If they cannot be read, all calls count as [`OTHER`], and the next call of this method tries again.
     pub(crate) fn load(&self, view: &dyn StateView, module: ModuleHash) -> Arc<ModuleSeries> {
         if let Some(known) = self.known(module) {
             return known;
@@ -118,9 +136,10 @@ impl FunctionMetrics {
         let names = self.read_names(view, module).inspect_err(|error| {
             tracing::debug!(%error, %module, "the names of the functions are not known yet");
         });
-        let is_final = names.is_ok();
-        let [commands, queries] = names.unwrap_or_default();
-        // `remove_inactive` must not remove a series between its creation and this entry of the list.
+        let has_names = names.is_ok();
+        let ModuleNames { commands, queries } = names.unwrap_or_default();
+        // Lock before creating the series. Otherwise `remove_inactive` could remove one that an earlier module also
+        // has, before this module is in the list.
         let mut modules = self.0.modules.write();
         let series = Arc::new(ModuleSeries {
             module,
@@ -128,7 +147,7 @@ impl FunctionMetrics {
             commands: SeriesByName::new(&self.0.metrics, "command", commands),
             queries: SeriesByName::new(&self.0.metrics, "query", queries),
         });
-        if is_final && modules.iter().all(|known| known.module != module) {
+        if has_names && modules.iter().all(|known| known.module != module) {
             modules.push(Arc::clone(&series));
         }
         series
@@ -138,47 +157,57 @@ impl FunctionMetrics {
         self.0.modules.read().iter().find(|known| known.module == module).cloned()
     }
 
-    /// Returns the names of the commands, and those of the queries.
+    /// Reads the names of the functions from the schema. Fails unless `module` is active in `view`. Blocks.
+    ///
+    /// To recognise a function by its payload, [`FunctionNames`] may ask the module to encode examples.
     fn read_names(
         &self,
         view: &dyn StateView,
         module: ModuleHash,
-    ) -> Result<[FunctionNames; 2], QueryError> {
+    ) -> Result<ModuleNames, QueryError> {
         let active = query::active_module(view)?.filter(|active| active.hash == module);
-        let manifest = active.ok_or_else(|| Fault::new("another module is active"))?.manifest;
-        let Some(schema) = Schema::stored(view, None)? else { return Ok(Default::default()) };
+        let manifest = active.ok_or_else(|| Fault::new("a different module is active"))?.manifest;
+        let Some(schema) = Schema::stored(view, None)? else { return Ok(ModuleNames::default()) };
         let limits = query::limits(view)?.module;
-        let names = |kind, payload_kind| {
-            // Each trap may take seconds, and leaves a line in the log of the module.
+        let names_of = |kind: PayloadKind| {
+            // Stop after the first trap. Each one may take seconds, and leaves a line in the log of the module.
             let mut has_trapped = false;
-            FunctionNames::new(&schema, kind, &manifest.codec, |json| {
+            let encode_example = |json: &str| -> Result<Option<Vec<u8>>, QueryError> {
                 if has_trapped {
                     return Ok(None);
                 }
-                let (export, json) = (Export::PayloadFromJson, json.as_bytes());
-                let conversion = Conversion::new(module, &limits, export, payload_kind, json);
+                let export = Export::PayloadFromJson;
+                let conversion = Conversion::new(module, &limits, export, kind, json.as_bytes());
                 let outcome = self.0.engine.convert(&conversion, DEADLINE_TICKS)?.outcome;
                 has_trapped = outcome.is_err();
-                Ok::<_, QueryError>(match outcome {
-                    Ok(ModuleReturn::Success(payload)) => Some(payload),
-                    _ => None,
-                })
-            })
+                match outcome {
+                    Ok(ModuleReturn::Success(payload)) => Ok(Some(payload)),
+                    _ => Ok(None),
+                }
+            };
+            FunctionNames::new(&schema, kind, &manifest.codec, encode_example)
         };
-        Ok([names(Kind::Command, PayloadKind::Command)?, names(Kind::Query, PayloadKind::Query)?])
+        let commands = names_of(PayloadKind::Command)?;
+        let queries = names_of(PayloadKind::Query)?;
+        Ok(ModuleNames { commands, queries })
     }
 
-    /// Returns the active module. A function that it shares with an earlier module keeps its counts.
+    /// Removes the series of earlier modules, and returns the active module. A function that the active module also
+    /// has keeps its counts.
     fn remove_inactive(&self, state: &StateStore) -> Option<ModuleHash> {
         // Lock first: the list must have no module that is newer than the view.
         let mut modules = self.0.modules.write();
-        let active = query::active_module(&*state.view()).ok()??.hash;
-        if let Some(kept) = modules.iter().find(|known| known.module == active).cloned() {
-            for old in modules.extract_if(.., |known| known.module != active) {
-                let is_kept = |it: &FunctionSeries| kept.all().any(|kept| kept.label == it.label);
-                old.all()
-                    .filter(|it| !is_kept(it))
-                    .for_each(|it| self.0.metrics.remove_function(it));
+        let active = query::active_module(&*state.view()).ok().flatten()?.hash;
+        let Some(of_active) = modules.iter().find(|known| known.module == active).cloned() else {
+            // The functions of the active module are not known yet, so all series stay.
+            return Some(active);
+        };
+        for inactive in modules.extract_if(.., |known| known.module != active) {
+            for series in inactive.all() {
+                let is_still_used = of_active.all().any(|used| used.label == series.label);
+                if !is_still_used {
+                    self.0.metrics.remove_function(series);
+                }
             }
         }
         Some(active)
@@ -208,11 +237,14 @@ impl ModuleSeries {
 impl SeriesByName {
     fn new(metrics: &Metrics, kind: &'static str, names: FunctionNames) -> Self {
         let labels = names.names().iter().map(String::as_str).chain([OTHER]);
-        Self { series: labels.map(|name| metrics.function(kind, name)).collect(), names }
+        let series = labels.map(|name| metrics.function(kind, name)).collect();
+        Self { names, series }
     }
 
+    /// Returns the series of the function that `payload` calls.
     fn of(&self, payload: &[u8]) -> &FunctionSeries {
-        &self.series[self.names.position(payload).unwrap_or(self.series.len() - 1)]
+        let position_of_other = self.series.len() - 1;
+        &self.series[self.names.position(payload).unwrap_or(position_of_other)]
     }
 }
 

@@ -37,13 +37,14 @@ pub(super) enum AdminRequest {
         operation: Box<Operation>,
         reply: ProposalReply,
     },
+    /// Stops all proposals. `hold.rs` explains this request and the next two.
     Hold {
         reply: HoldReply,
     },
     Release {
         hold: u64,
     },
-    /// Also releases the hold.
+    /// Releases the hold, and proposes the operation before all that have waited.
     ProposeFirst {
         hold: u64,
         operation: Box<Operation>,
@@ -58,10 +59,11 @@ pub(super) enum SessionFilter {
 
 pub(super) type CloseReply = oneshot::Sender<Result<(), CloseRefused>>;
 pub(super) type ProposalReply = oneshot::Sender<Result<Proposed, ProposalRefused>>;
-/// Gets the number of the hold.
+/// Receives the number of the hold, once the hold is confirmed.
 pub(super) type HoldReply = oneshot::Sender<Result<u64, ProposalRefused>>;
 
-/// While this exists, the leader proposes nothing, and the data does not change. Clients wait.
+/// A guard from [`GatewayHandle::hold`]. While it exists, the leader proposes nothing, so the data does not change,
+/// and clients wait.
 #[derive(Debug)]
 pub struct ProposalHold {
     number: u64,
@@ -69,7 +71,7 @@ pub struct ProposalHold {
 }
 
 impl ProposalHold {
-    /// As [`GatewayHandle::propose`], but the operation is the next one in the log.
+    /// Ends the hold with a proposal. Like [`GatewayHandle::propose`], but the operation is the next one in the log.
     ///
     /// # Errors
     /// Also [`ProposalRefused::Busy`] if the hold has ended, because it took too long or the leader changed.

@@ -1,8 +1,14 @@
-//! Holds back all proposals for a moment, so that the data which a deployment has checked last is the data on which
-//! its module is activated.
+//! Stops all proposals for a moment, so that the data does not change.
 //!
-//! A hold begins at once, and is confirmed when the entries in flight have been applied. It ends with the holder's
-//! operation, with its release, with this node's leadership, or after [`HOLD_TIME_MAX`].
+//! A deployment needs this. It checks that the new module can read the data, and must activate the module on exactly
+//! the data that it has checked. The deployment is then the *holder*.
+//!
+//! There is at most one hold, and it goes through these states:
+//!
+//! 1. *Unconfirmed*: the gateway proposes nothing new, but earlier entries are still in flight.
+//! 2. *Confirmed*: those entries are applied, and the holder has been told the number of its hold.
+//! 3. *Ended*: the holder has proposed its operation or released the hold, this node no longer leads, or
+//!    [`HOLD_TIME_MAX`] has passed.
 
 use std::time::Duration;
 
@@ -18,26 +24,27 @@ const HOLD_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    /// The number of the current hold, or of the last one.
+    /// The number of the current hold, or of the last one. It keeps a late holder from ending a newer hold.
     number: u64,
-    /// `None` while proposals are free.
-    until: Option<Instant>,
+    /// `None` if there is no hold.
+    expires_at: Option<Instant>,
+    /// The reply that the holder waits for, until the hold is confirmed.
     unconfirmed: Option<HoldReply>,
 }
 
 impl Holds {
     pub(super) fn is_held(&self) -> bool {
-        self.until.is_some()
+        self.expires_at.is_some()
     }
 
     pub(super) fn end(&mut self) {
-        self.until = None;
+        self.expires_at = None;
         if let Some(reply) = self.unconfirmed.take() {
             send_reply(reply, Err(ProposalRefused::Busy));
         }
     }
 
-    /// Returns false if this hold has ended before.
+    /// Ends the hold with this number. Returns false if it has already ended.
     pub(super) fn release(&mut self, number: u64) -> bool {
         let is_current = self.is_held() && self.number == number;
         if is_current {
@@ -55,24 +62,31 @@ impl Gateway {
         if self.holds.is_held() {
             return send_reply(reply, Err(ProposalRefused::Busy));
         }
-        let until = Some(self.deps.driver.now() + HOLD_TIME_MAX);
-        self.holds = Holds { number: self.holds.number + 1, until, unconfirmed: Some(reply) };
+        self.holds = Holds {
+            number: self.holds.number + 1,
+            expires_at: Some(self.deps.driver.now() + HOLD_TIME_MAX),
+            unconfirmed: Some(reply),
+        };
     }
 
-    /// Confirms or ends the hold, if the time for that has come.
-    pub(super) fn follow_hold(&mut self) {
-        if self.holds.until.is_some_and(|until| self.deps.driver.now() >= until) {
+    /// Moves the hold to its next state if that is due. Called after every event.
+    pub(super) fn confirm_or_expire_hold(&mut self) {
+        if self.holds.expires_at.is_some_and(|expires_at| self.deps.driver.now() >= expires_at) {
             self.holds.end();
         }
-        if self.entries.is_empty()
-            && let Some(reply) = self.holds.unconfirmed.take()
-            && reply.send(Ok(self.holds.number)).is_err()
-        {
-            self.holds.end();
+        let has_entries_in_flight = !self.entries.is_empty();
+        if has_entries_in_flight {
+            return;
+        }
+        if let Some(reply) = self.holds.unconfirmed.take() {
+            let is_holder_gone = reply.send(Ok(self.holds.number)).is_err();
+            if is_holder_gone {
+                self.holds.end();
+            }
         }
     }
 
-    /// Proposes an operation before all that have waited.
+    /// Ends the hold, and queues the holder's operation before all that have waited.
     pub(super) fn end_hold_with(
         &mut self,
         number: u64,

@@ -1,5 +1,7 @@
-//! Commands with an idempotency key. They need no session, and nodes send them for clients of the HTTP
-//! API.
+//! Commands with an idempotency key. They need no session, and nodes send them for the clients of the HTTP API.
+//!
+//! `core` stores the response under the key, so a repeat gets the same response and has no second effect. The leader
+//! turns such commands into operations, and also proposes the operations that expire old keys.
 
 use std::time::Duration;
 
@@ -26,8 +28,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(super) struct KeyedCommand {
     pub(super) key: [u8; 16],
     pub(super) lifetime: KeyLifetime,
+    /// A hash of the command. It reveals a key that is reused for a different command.
     pub(super) fingerprint: [u8; 16],
+    /// The hash of the module for which the payload was encoded.
     pub(super) module: [u8; 32],
+    /// Only a numbered command has a position in a sequence.
     pub(super) position: Option<SequencePosition>,
     pub(super) sender: KeyedSender,
     pub(super) payload: Vec<u8>,
@@ -47,7 +52,8 @@ impl Gateway {
         correlation: u64,
         keyed: KeyedCommand,
     ) {
-        let (command, bytes) = (CommandId::Keyed(correlation), keyed.payload.len());
+        let command = CommandId::Keyed(correlation);
+        let bytes = keyed.payload.len();
         let Some(mut leader) = self.leader() else {
             return self.clients.respond(id, command, None, self.clients.not_leader());
         };
@@ -67,13 +73,22 @@ impl Leader<'_> {
     ) -> Result<Operation, Outcome> {
         let KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload } = keyed;
         self.check_command(id, payload.len())?;
-        let (module, session, client) = (ModuleHash(module), None, String::new());
-        let mut header =
-            KeyedCommandHeader { key, lifetime, fingerprint, module, session, client, position };
+        let mut header = KeyedCommandHeader {
+            key,
+            lifetime,
+            fingerprint,
+            module: ModuleHash(module),
+            session: None,
+            client: String::new(),
+            position,
+        };
         let operation = match sender {
             KeyedSender::Client(claim) => {
                 let client = self.clients.client_name(id);
-                self.check_sender(client.as_deref(), claim)?;
+                if let Some(claim) = claim {
+                    self.check_session_claim(client.as_deref(), claim)?;
+                }
+                // Two clients may choose the same key or sequence, so mix the name of the client into both.
                 header.key = key_of_client(key, client.as_deref());
                 if let Some(position) = &mut header.position {
                     position.sequence = key_of_client(position.sequence, client.as_deref());
@@ -84,10 +99,15 @@ impl Leader<'_> {
             }
             KeyedSender::User(user) => Operation::UserCommand { header, user, payload },
         };
-        // Otherwise the whole entry would be refused, with the commands of others.
-        if self.has_level(operation.level()) { Ok(operation) } else { Err(OVERLOADED) }
+        // If the cluster lacked the feature level of this operation, `core` would refuse the whole entry, including
+        // the commands of other clients.
+        if !self.has_level(operation.level()) {
+            return Err(OVERLOADED);
+        }
+        Ok(operation)
     }
 
+    /// Returns true if the cluster has at least this core level. Levels never fall, so the last known one is cached.
     fn has_level(&mut self, needed: u32) -> bool {
         if self.state.known_level < needed
             && let Ok(levels) = query::levels(&*self.deps.state.view())
@@ -97,16 +117,16 @@ impl Leader<'_> {
         self.state.known_level >= needed
     }
 
-    fn check_sender(
+    /// Checks that the client may use the session that its command names.
+    fn check_session_claim(
         &self,
         client: Option<&str>,
-        claim: Option<SessionClaim>,
+        claim: SessionClaim,
     ) -> Result<(), Outcome> {
-        // If the session has ended, the command may be a repeat, and `core` still has the response.
-        let Some(claim) = claim.filter(|claim| self.state.sessions.get(claim.session).is_some())
-        else {
+        if self.state.sessions.get(claim.session).is_none() {
+            // The session has ended. But the command may be a repeat whose response `core` still has, so let it pass.
             return Ok(());
-        };
+        }
         let claim = Continuation { session: claim.session, secret: claim.secret, received: None };
         match check_claim(&*self.deps.state.view(), client, claim) {
             Ok(checked) => checked.map_err(|_| Outcome::NoSession),
@@ -117,6 +137,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Proposes the expiry of idempotency keys, if it is due.
     pub(super) fn expire_keys(&mut self, now: Instant) {
         if !self.batcher.has_internal_room() || !self.state.key_expiry.is_due(now) {
             return;
@@ -129,7 +150,8 @@ impl Leader<'_> {
     }
 }
 
-/// Drives the [key clock](quorate_core::idempotency) while idempotency keys are stored.
+/// Advances the [key clock](quorate_core::idempotency), by which idempotency keys age, once a minute while any are
+/// stored.
 ///
 /// A new leader begins a new minute, and a late minute counts only once. So at least a minute passes between
 /// two steps of the key clock, whichever leaders propose them.
@@ -164,6 +186,11 @@ impl KeyExpiry {
             StoredKeys::Valid => is_minute_over,
             StoredKeys::Expired => true,
         };
-        Ok(is_needed.then_some(Operation::ExpireKeys { minutes: is_minute_over.into() }))
+        if !is_needed {
+            return Ok(None);
+        }
+        // With 0 minutes, the operation only deletes keys that have already expired.
+        let minutes = u32::from(is_minute_over);
+        Ok(Some(Operation::ExpireKeys { minutes }))
     }
 }

@@ -13,9 +13,8 @@ use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader_state::LeaderState;
 use super::reads::Reads;
+use super::reserved::WORKER_CAPABILITY;
 
-/// The capability of a worker for typed jobs.
-const WORK_ON: &str = "work-on";
 /// Time in which a worker that has closed its connection must open another one.
 const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
@@ -59,13 +58,16 @@ impl Leader<'_> {
         }
     }
 
-    /// Takes a worker for dead if it has closed this connection, and does not return soon. Its jobs then go to others.
+    /// Shortens the timeout of a session whose connection has closed, if the session belongs to a worker. The worker
+    /// has probably died, and its jobs go to other workers only once its session has expired.
     pub(super) fn expire_worker_soon(&mut self, id: ConnectionId) {
-        let Some(binding) = self.clients.connections.get(id).and_then(|it| it.binding) else {
+        let Some(binding) =
+            self.clients.connections.get(id).and_then(|connection| connection.binding)
+        else {
             return;
         };
         match query::session(&*self.deps.state.view(), binding.session) {
-            Ok(Some((profile, _))) if profile.capabilities.contains_key(WORK_ON) => {
+            Ok(Some((profile, _))) if profile.capabilities.contains_key(WORKER_CAPABILITY) => {
                 let deadline = self.deps.driver.now() + WORKER_RETURN_TIME;
                 self.state.sessions.shorten(binding.session, id, deadline);
             }

@@ -111,9 +111,15 @@ impl Timers {
         let mut due = query::due_timers(state, now_us, count)?;
         self.has_backlog = due.len() == count;
         self.next_due_us = query::next_timer(state)?;
+        // A step of background work must also wait for disk space, and for the pause after the previous step.
         due.retain(|timer| {
-            !is_background(&timer.name) || (has_space && self.background.try_begin(now))
+            if is_background(&timer.name) {
+                has_space && self.background.try_begin(now)
+            } else {
+                true
+            }
         });
+        // Leave out the timers that are already proposed, and note the others.
         due.retain(|timer| self.firing.insert((timer.due_us, timer.name.clone())));
         Ok(due)
     }
@@ -128,6 +134,7 @@ impl Timers {
     }
 }
 
+/// Returns true for the timer of a step of the module's [background work](crate::background_pace).
 fn is_background(timer_name: &[u8]) -> bool {
     TimerEvent::from_name(timer_name).is_some_and(TimerEvent::is_background)
 }

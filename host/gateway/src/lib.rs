@@ -39,6 +39,7 @@ mod clients;
 mod connections;
 pub mod converter;
 mod deadlines;
+pub mod description;
 mod entry_results;
 pub mod function_metrics;
 pub mod genesis;
@@ -56,6 +57,7 @@ mod proposals;
 mod query_scheduler;
 mod reads;
 mod replicated_clock;
+pub mod reserved;
 mod revoked_keys;
 mod role_changes;
 mod session_messages;
@@ -90,7 +92,7 @@ use waiting_queries::WaitingQueries;
 
 /// Events of clients that are handled before anything else gets its turn.
 const EVENTS_PER_TURN: usize = 256;
-/// The time of one in so many messages is measured.
+/// For the metrics, the gateway measures the time of one message out of this many.
 const MEASURED_INTERVAL: u64 = 16;
 
 /// Settings of this node for its clients.
@@ -98,9 +100,10 @@ const MEASURED_INTERVAL: u64 = 16;
 pub struct Options {
     /// Serve clients of version 1 (zio-raft's), which have no secret.
     pub accepts_version_1: bool,
-    /// Take the messages for users from connections without a key too. The nodes of `quorate dev` have none.
+    /// Also lets a connection without a key speak for a user. Normally only a node may, and proves this with its key.
+    /// The nodes of `quorate dev` have no keys.
     pub accepts_test_users: bool,
-    /// The setting `security.file-only`.
+    /// Ignore the revoked keys in the replicated list of clients. This is the setting `security.file-only`.
     pub ignores_revocations: bool,
     /// The leader answers keep-alives only if a quorum acknowledged it within this time. Must not
     /// be longer than voters wait before they vote for another node.
@@ -160,7 +163,7 @@ pub struct Gateway {
     entries: FuturesOrdered<BoxFuture<'static, CompletedEntry>>,
     reads: Reads,
     queries: QueryScheduler,
-    waiting: WaitingQueries,
+    waiting_queries: WaitingQueries,
     /// At most one takeover runs. One of an earlier term is repeated when it has ended.
     takeover: FuturesUnordered<BoxFuture<'static, Takeover>>,
     /// See [`Leader::lacks_space`].
@@ -206,7 +209,7 @@ impl Gateway {
             entries: FuturesOrdered::new(),
             reads: Reads::default(),
             queries: QueryScheduler::default(),
-            waiting: WaitingQueries::default(),
+            waiting_queries: WaitingQueries::default(),
             takeover: FuturesUnordered::new(),
             lacks_space: false,
             next_tick: now + TICK,
@@ -230,8 +233,10 @@ impl Gateway {
         let mut consistency = self.deps.apply_status.consistency_checks().status();
         self.leadership_changed();
         loop {
-            let wake_at =
-                self.background_pause_end().map_or(self.next_tick, |end| end.min(self.next_tick));
+            let wake_at = match self.background_pause_end() {
+                Some(pause_end) => pause_end.min(self.next_tick),
+                None => self.next_tick,
+            };
             let waits_for_flush = self.batcher.is_ready() && self.deps.state.is_at_capacity();
             tokio::select! {
                 biased;
@@ -276,8 +281,8 @@ impl Gateway {
                 self.tick();
             }
             self.continue_background_work();
-            self.follow_hold();
-            self.end_waits();
+            self.confirm_or_expire_hold();
+            self.answer_waiting_queries();
             self.start_reads();
             self.propose().await;
         }

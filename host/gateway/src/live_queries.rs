@@ -2,8 +2,11 @@
 //!
 //! A subscription is a set of queries whose answers all belong to one log entry. It lives only in the memory of
 //! this node, which may be a follower. One task runs the queries of clients and users, in `rounds.rs`. A second
-//! task runs the queries of visitors. Each subscription has a mailbox with its newest answers, so neither these tasks
-//! nor the apply thread wait for a subscriber.
+//! task runs the queries of visitors, who have not signed in. Each subscription has a mailbox with its newest answers,
+//! so neither these tasks nor the apply thread wait for a subscriber.
+//!
+//! A third task regularly *confirms* with a ReadIndex that this node is up to date. Without that, a node that is cut
+//! off from the cluster would keep showing old answers as if nothing had changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,14 +28,19 @@ use crate::module_queries::{Asker, Queries};
 mod range_index;
 mod rounds;
 mod shares;
+mod subscribers;
+mod turns;
 
-use rounds::{Hash, Message};
+use rounds::{Message, NewSubscription};
 use shares::{Lane, MemoryBudget};
 pub use shares::{Reservation, Share};
 
+/// A BLAKE3 hash.
+type Hash = [u8; 32];
+
 /// Interval at which a node with subscriptions checks that it has the leader's data.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
-const CONFIRM_RETRY_PAUSE: Duration = Duration::from_millis(250);
+const CONFIRM_BACKOFF: Duration = Duration::from_millis(250);
 /// A node counts as cut off after this time without a confirmation. An election takes less.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(8);
 
@@ -54,7 +62,7 @@ pub struct LiveQueryDeps {
 #[derive(Debug, Clone)]
 pub struct LiveQueries {
     shared: Arc<Shared>,
-    /// The number of subscriptions limits these queues, one for each [`Lane`].
+    /// The queue to the task of each [`Lane`]. It needs no bound, because the number of subscriptions is limited.
     messages: [mpsc::UnboundedSender<Message>; 2],
 }
 
@@ -62,7 +70,7 @@ pub struct LiveQueries {
 struct Shared {
     last_id: AtomicU64,
     subscriptions: AtomicUsize,
-    /// Index of the last round, by [`Lane`]. Subscriptions that are not behind have their answers for this entry.
+    /// The log index of the last round, by [`Lane`]. The answers of all current subscriptions are valid at this entry.
     index: [AtomicU64; 2],
     memory: MemoryBudget,
     /// Counts the calls of [`LiveQueries::catch_up`].
@@ -90,17 +98,18 @@ impl LiveQueries {
             confirmed: watch::Sender::new(Confirmation { asked: 0, began: deps.driver.now() }),
         });
         let deps = Arc::new(deps);
-        let start = |lane| {
-            let (messages, received) = mpsc::unbounded_channel();
-            (messages, rounds::run(Arc::clone(&deps), Arc::clone(&shared), lane, received))
-        };
-        let (messages, rounds) = start(Lane::ClientsAndUsers);
-        let (of_visitors, visitors_rounds) = start(Lane::Visitors);
+        let (to_clients_lane, messages) = mpsc::unbounded_channel();
+        let clients_lane =
+            rounds::run(Arc::clone(&deps), Arc::clone(&shared), Lane::ClientsAndUsers, messages);
+        let (to_visitors_lane, messages) = mpsc::unbounded_channel();
+        let visitors_lane =
+            rounds::run(Arc::clone(&deps), Arc::clone(&shared), Lane::Visitors, messages);
         let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), catch_up);
         let task = async {
-            tokio::join!(rounds, visitors_rounds, confirming);
+            tokio::join!(clients_lane, visitors_lane, confirming);
         };
-        (Self { shared, messages: [messages, of_visitors] }, Box::pin(task))
+        let live_queries = Self { shared, messages: [to_clients_lane, to_visitors_lane] };
+        (live_queries, Box::pin(task))
     }
 
     /// Waits until this node has applied every command that was acknowledged before the call. The first answers
@@ -111,8 +120,9 @@ impl LiveQueries {
             *asked += 1;
             number = *asked;
         });
+        let mut confirmed = self.shared.confirmed.subscribe();
         // The sender lives as long as `self`.
-        let _ = self.shared.confirmed.subscribe().wait_for(|it| it.asked >= number).await;
+        let _ = confirmed.wait_for(|confirmation| confirmation.asked >= number).await;
     }
 
     /// Returns the time at which subscribers must give up on this node, unless the leader confirms it again.
@@ -120,7 +130,7 @@ impl LiveQueries {
         self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
     }
 
-    /// Reserves memory for data of so many queries. Returns `None` if there is no room.
+    /// Reserves memory for the data of this number of queries. Returns `None` if there is no room.
     pub fn reserve(&self, share: &Share, bytes: usize, queries: usize) -> Option<Reservation> {
         self.shared.memory.reserve(share, bytes, queries)
     }
@@ -136,25 +146,29 @@ impl LiveQueries {
         let id = self.shared.last_id.fetch_add(1, Ordering::Relaxed);
         self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::<Mailbox>::default();
-        let (lane, group) =
-            (share.lane(), (asker == Asker::Visitor).then(|| group(module, &payloads)));
-        let message = Message::Subscribe {
+        let lane = share.lane();
+        let group = if asker == Asker::Visitor { Some(group_of(module, &payloads)) } else { None };
+        let subscription = NewSubscription {
             id,
             group,
             asker,
             share,
             module,
             payloads,
-            mailbox: mailbox.clone(),
+            mailbox: Arc::clone(&mailbox),
         };
+        self.send(lane, Message::Subscribe(subscription));
+        Subscription { id, lane, group, mailbox, live: self.clone() }
+    }
+
+    fn send(&self, lane: Lane, message: Message) {
         // If the task has ended, the node is stopping.
         let _ = self.messages[lane as usize].send(message);
-        Subscription { id, lane, group, mailbox, live: self.clone() }
     }
 }
 
 /// Returns a hash that equal subscriptions of visitors have in common. The task serves them as one.
-fn group(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
+fn group_of(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
     let mut hasher = blake3::Hasher::new();
     for (number, payload) in payloads {
         hasher.update(&number.to_le_bytes()).update(&payload.len().to_le_bytes()).update(payload);
@@ -166,12 +180,13 @@ fn group(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
 async fn confirm(shared: Arc<Shared>, driver: Driver, catch_up: CatchUp) {
     let mut asking = shared.asked.subscribe();
     loop {
-        let (asked, began) = (*asking.borrow_and_update(), driver.now());
-        let is_needed = asked > shared.confirmed.borrow().asked
-            || shared.subscriptions.load(Ordering::Relaxed) > 0;
-        if is_needed {
+        let asked = *asking.borrow_and_update();
+        let began = driver.now();
+        let has_waiting_callers = asked > shared.confirmed.borrow().asked;
+        let has_subscriptions = shared.subscriptions.load(Ordering::Relaxed) > 0;
+        if has_waiting_callers || has_subscriptions {
             if !catch_up().await {
-                driver.sleep(CONFIRM_RETRY_PAUSE).await;
+                driver.sleep(CONFIRM_BACKOFF).await;
                 continue;
             }
             shared.confirmed.send_replace(Confirmation { asked, began });
@@ -189,10 +204,19 @@ async fn confirm(shared: Arc<Shared>, driver: Driver, catch_up: CatchUp) {
 pub struct Answer {
     /// A success, an application error or a trap.
     pub outcome: Outcome,
-    /// The JSON of the answer or of its problem, and the hash of this JSON. The first subscriber makes them for all.
-    pub json: OnceCell<(Result<String, String>, [u8; 16])>,
+    /// The first subscriber that needs the JSON converts the outcome for all others.
+    pub json: OnceCell<AnswerJson>,
     /// `None` if there is no room for the answer.
     memory: Option<Reservation>,
+}
+
+/// An [`Answer`] as the HTTP API sends it.
+#[derive(Debug)]
+pub struct AnswerJson {
+    /// The JSON of a success, or else the JSON of the problem.
+    pub text: Result<String, String>,
+    /// The hash of this JSON.
+    pub hash: [u8; 16],
 }
 
 /// The answers that have changed since the last update. The first update has all.
@@ -200,6 +224,7 @@ pub struct Answer {
 pub struct Update {
     /// These answers, and the unchanged ones, are those of this log entry.
     pub index: u64,
+    /// By the number that the subscriber has given the query.
     pub answers: BTreeMap<usize, Arc<Answer>>,
 }
 
@@ -213,6 +238,7 @@ pub enum End {
     NoMemory,
 }
 
+/// Passes answers from the task to one subscription. A newer answer replaces one that the subscriber has not taken.
 #[derive(Debug, Default)]
 struct Mailbox {
     content: Mutex<Content>,
@@ -227,6 +253,7 @@ struct Content {
     progress: Progress,
 }
 
+/// A subscription begins as `New`. After that, it alternates between `Waiting` and `Current`.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Progress {
     /// The task does not know the subscription yet.
@@ -234,6 +261,7 @@ enum Progress {
     New,
     /// A query has waited for its run since this time.
     Waiting(Instant),
+    /// No key that the queries have read has changed since their last run.
     Current,
 }
 
@@ -263,7 +291,10 @@ impl Subscription {
 
     fn take(&self) -> Option<Result<Update, End>> {
         let mut content = self.mailbox.content.lock();
-        content.update.take().map(Ok).or_else(|| content.end.map(Err))
+        if let Some(update) = content.update.take() {
+            return Some(Ok(update));
+        }
+        content.end.map(Err)
     }
 
     /// Returns the time since which a query has waited for its run, if one waits.
@@ -279,14 +310,14 @@ impl Subscription {
         // A round fills the mailboxes before it stores its index, so read them in the other order.
         let index = self.live.shared.index[self.lane as usize].load(Ordering::Acquire);
         let content = self.mailbox.content.lock();
-        (content.progress == Progress::Current && content.update.is_none()).then_some(index)
+        let has_taken_all = content.progress == Progress::Current && content.update.is_none();
+        if has_taken_all { Some(index) } else { None }
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.live.shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
-        let _ = self.live.messages[self.lane as usize]
-            .send(Message::Unsubscribe { id: self.id, group: self.group });
+        self.live.send(self.lane, Message::Unsubscribe { id: self.id, group: self.group });
     }
 }

@@ -1,5 +1,7 @@
-//! Connections from a node to its own gateway. They carry the frames of the session protocol in memory, so they
-//! need neither system calls nor encryption.
+//! Connections from a node to its own gateway, which the HTTP API uses while this node leads.
+//!
+//! They carry the frames of the session protocol in memory, so they need neither system calls nor encryption. A task
+//! for each connection passes its requests to the gateway. The gateway puts its responses directly into a queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ const RESPONSES_QUEUED_MAX: usize = 4 * SESSION_PENDING_MAX;
 
 #[derive(Debug)]
 pub struct LocalConnections {
+    /// Weak, so that it does not keep the gateway's queue of events open.
     gateway: mpsc::WeakSender<ClientSocketEvent>,
     driver: Driver,
     next_number: AtomicU64,
@@ -26,6 +29,15 @@ pub struct LocalConnections {
     open: Mutex<BTreeMap<u64, OpenConnection>>,
 }
 
+/// The node's end of a local connection. Drop `requests` to close the connection. Both queues end if the gateway closes
+/// the connection, or stops.
+#[derive(Debug)]
+pub struct LocalConnection {
+    pub requests: mpsc::Sender<Vec<u8>>,
+    pub responses: mpsc::Receiver<Vec<u8>>,
+}
+
+/// The gateway's end of a local connection.
 #[derive(Debug)]
 struct OpenConnection {
     responses: mpsc::Sender<Vec<u8>>,
@@ -34,16 +46,15 @@ struct OpenConnection {
 
 impl LocalConnections {
     pub fn new(gateway: &mpsc::Sender<ClientSocketEvent>, driver: Driver) -> Arc<Self> {
-        let (gateway, next_number) = (gateway.downgrade(), AtomicU64::new(0));
-        Arc::new(Self { gateway, driver, next_number, open: Mutex::default() })
+        Arc::new(Self {
+            gateway: gateway.downgrade(),
+            driver,
+            next_number: AtomicU64::new(0),
+            open: Mutex::default(),
+        })
     }
 
-    /// Opens a connection, and returns its queues of requests and responses. Drop the queue of requests to close
-    /// the connection. Both queues end if the gateway closes the connection, or stops.
-    pub fn connect(
-        self: &Arc<Self>,
-        caller: Option<Caller>,
-    ) -> (mpsc::Sender<Vec<u8>>, mpsc::Receiver<Vec<u8>>) {
+    pub fn connect(self: &Arc<Self>, caller: Option<Caller>) -> LocalConnection {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let (requests, for_gateway) = mpsc::channel(REQUESTS_QUEUED_MAX);
         let (responses, from_gateway) = mpsc::channel(RESPONSES_QUEUED_MAX);
@@ -51,12 +62,13 @@ impl LocalConnections {
             let (close, closed) = oneshot::channel();
             let connection = OpenConnection { responses, _closes_when_dropped: close };
             self.open.lock().insert(number, connection);
-            let (connections, id) = (Arc::clone(self), ConnectionId::Memory(number));
+            let connections = Arc::clone(self);
+            let id = ConnectionId::Memory(number);
             self.driver.task(async move {
                 tokio::select! {
                     biased;
                     _ = closed => {}
-                    _ = forward(id, caller, for_gateway, &gateway) => {}
+                    () = forward(id, caller, for_gateway, &gateway) => {}
                     () = gateway.closed() => {}
                 }
                 connections.close(number);
@@ -64,13 +76,14 @@ impl LocalConnections {
                 let _ = gateway.send(ClientSocketEvent::Disconnected { id }).await;
             });
         }
-        (requests, from_gateway)
+        LocalConnection { requests, responses: from_gateway }
     }
 
     pub(crate) fn send(&self, number: u64, frame: Bytes) {
         let mut open = self.open.lock();
-        // Close the connection instead of dropping a frame silently. The HTTP API then repeats its requests.
-        if open.get(&number).is_some_and(|it| it.responses.try_send(frame.into()).is_err()) {
+        let Some(connection) = open.get(&number) else { return };
+        if connection.responses.try_send(frame.into()).is_err() {
+            // Close the connection instead of dropping a frame silently. The HTTP API then repeats its requests.
             open.remove(&number);
         }
     }
@@ -80,18 +93,21 @@ impl LocalConnections {
     }
 }
 
-/// Announces a connection, and passes on its frames until one side has ended.
+/// Announces a connection to the gateway, and passes on its frames until one side has ended.
 async fn forward(
     id: ConnectionId,
     caller: Option<Caller>,
     mut frames: mpsc::Receiver<Vec<u8>>,
     gateway: &mpsc::Sender<ClientSocketEvent>,
-) -> Option<()> {
+) {
     let remote = "this node".to_owned();
-    gateway.send(ClientSocketEvent::Connected { id, remote, caller }).await.ok()?;
-    loop {
-        let frame = frames.recv().await?.into();
-        gateway.send(ClientSocketEvent::Message { id, frame }).await.ok()?;
+    if gateway.send(ClientSocketEvent::Connected { id, remote, caller }).await.is_err() {
+        return;
+    }
+    while let Some(frame) = frames.recv().await {
+        if gateway.send(ClientSocketEvent::Message { id, frame: frame.into() }).await.is_err() {
+            return;
+        }
     }
 }
 
@@ -112,7 +128,7 @@ mod tests {
     async fn connect() -> Connected {
         let (gateway, mut events) = mpsc::channel(1);
         let connections = LocalConnections::new(&gateway, Driver::node().unwrap());
-        let (requests, responses) = connections.connect(Some(Caller::node()));
+        let LocalConnection { requests, responses } = connections.connect(Some(Caller::node()));
         let Some(ClientSocketEvent::Connected { id: ConnectionId::Memory(number), caller, .. }) =
             events.recv().await
         else {
@@ -123,48 +139,49 @@ mod tests {
     }
 
     async fn assert_disconnected(events: &mut mpsc::Receiver<ClientSocketEvent>, number: u64) {
-        let (event, expected) = (events.recv().await, ConnectionId::Memory(number));
+        let expected = ConnectionId::Memory(number);
+        let event = events.recv().await;
         assert!(matches!(event, Some(ClientSocketEvent::Disconnected { id }) if id == expected));
     }
 
     #[tokio::test]
     async fn frames_travel_until_the_node_closes_the_connection() {
-        let mut it = connect().await;
-        it.connections.send(it.number, Bytes::from_static(b"response"));
-        assert_eq!(it.responses.recv().await.unwrap(), b"response");
-        it.requests.send(b"request".to_vec()).await.unwrap();
-        drop(it.requests);
-        let event = it.events.recv().await;
+        let mut local = connect().await;
+        local.connections.send(local.number, Bytes::from_static(b"response"));
+        assert_eq!(local.responses.recv().await.unwrap(), b"response");
+        local.requests.send(b"request".to_vec()).await.unwrap();
+        drop(local.requests);
+        let event = local.events.recv().await;
         assert!(
             matches!(event, Some(ClientSocketEvent::Message { frame, .. }) if frame == "request")
         );
-        assert_disconnected(&mut it.events, it.number).await;
-        assert_eq!(it.responses.recv().await, None);
+        assert_disconnected(&mut local.events, local.number).await;
+        assert_eq!(local.responses.recv().await, None);
     }
 
     #[tokio::test]
     async fn closed_connection_delivers_its_last_response() {
-        let mut it = connect().await;
-        it.connections.send(it.number, Bytes::from_static(b"last"));
-        it.connections.close(it.number);
-        assert_disconnected(&mut it.events, it.number).await;
-        assert_eq!(it.responses.recv().await.unwrap(), b"last");
-        assert_eq!(it.responses.recv().await, None);
-        assert!(it.requests.is_closed());
+        let mut local = connect().await;
+        local.connections.send(local.number, Bytes::from_static(b"last"));
+        local.connections.close(local.number);
+        assert_disconnected(&mut local.events, local.number).await;
+        assert_eq!(local.responses.recv().await.unwrap(), b"last");
+        assert_eq!(local.responses.recv().await, None);
+        assert!(local.requests.is_closed());
     }
 
     #[tokio::test]
     async fn connection_ends_instead_of_losing_a_response() {
-        let mut it = connect().await;
-        (0..=RESPONSES_QUEUED_MAX).for_each(|_| it.connections.send(it.number, Bytes::new()));
-        assert_disconnected(&mut it.events, it.number).await;
+        let mut local = connect().await;
+        (0..=RESPONSES_QUEUED_MAX).for_each(|_| local.connections.send(local.number, Bytes::new()));
+        assert_disconnected(&mut local.events, local.number).await;
     }
 
     #[tokio::test]
     async fn connections_end_with_the_gateway() {
-        let mut it = connect().await;
-        drop(it.events);
-        assert_eq!(it.responses.recv().await, None);
-        assert_eq!(it.connections.connect(None).1.recv().await, None);
+        let mut local = connect().await;
+        drop(local.events);
+        assert_eq!(local.responses.recv().await, None);
+        assert_eq!(local.connections.connect(None).responses.recv().await, None);
     }
 }

@@ -1,4 +1,7 @@
 //! Runs queries in the active module.
+//!
+//! Queries run in batches, on a thread that may block. All queries of a [`QueryBatch`] see the same view of the data.
+//! The node also keeps a sample of recent queries, which the dry run of a deployment repeats in the new module.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,22 +21,22 @@ use quorate_protocol::v2::Outcome;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
 
+use crate::description::Description;
 use crate::function_metrics::{FunctionMetrics, ModuleSeries};
-use crate::place::{DESCRIBE_QUERY, Description};
+use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
 
 /// The node advances the epoch of the query engine at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
 /// A query or conversion that runs for this many epochs (2 s) is ended.
 pub(crate) const DEADLINE_TICKS: u64 = 20;
-/// Pause that a client is asked for when too many queries run.
+/// The backoff that a client is asked for when too many queries run.
 const RETRY_AFTER_MS: u32 = 50;
-/// Recent queries that are kept for dry runs, and the longest of them.
+/// The number of recent queries that are kept for dry runs.
 const RECENT_MAX: usize = 64;
+/// A longer query is not kept.
 const RECENT_BYTES_MAX: usize = 4096;
 /// A sample is enough, so a batch adds only its first queries to the recent ones.
 const RECENT_PER_BATCH: usize = 4;
-/// The beginning of the queries of relays and of the CLI, which would crowd out those of the application.
-const RESERVED_QUERY: &[u8] = br#"{"quorate."#;
 
 /// The sender of a query, as the module sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,8 +45,16 @@ pub enum Asker {
     Client(Option<String>),
     /// A user, as JSON.
     User(Arc<str>),
-    /// Only for a query that the schema of the answering module calls public. Other modules do not know visitors.
+    /// A person who has not signed in. Use this only for a query that the schema of the answering module marks as
+    /// public: a module without public queries does not know about visitors.
     Visitor,
+}
+
+/// Whether a batch records the keys that its queries read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recording {
+    Off,
+    On,
 }
 
 /// Cheap to clone.
@@ -52,7 +63,7 @@ pub struct Queries {
     engine: Arc<Engine>,
     failure: Arc<NodeFailure>,
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
-    /// `None` in a dry run.
+    /// Has the id of the cluster, for [`DESCRIBE_QUERY`]. `None` in a dry run.
     node: Option<LocalNode>,
     /// `None` in a dry run.
     function_metrics: Option<FunctionMetrics>,
@@ -82,7 +93,8 @@ impl Queries {
     }
 
     fn remember(&self, payload: &[u8]) {
-        if payload.starts_with(RESERVED_QUERY) {
+        // The queries of relays and of the CLI would crowd out those of the application.
+        if is_reserved_query(payload) {
             return;
         }
         // A query must not wait for this lock.
@@ -98,53 +110,65 @@ impl Queries {
     /// Begins a batch of queries over `view`, whose newest entry is `index`, at replicated time
     /// `time_us`. Blocks.
     pub fn over(&self, view: &Arc<dyn StateView>, index: u64, time_us: u64) -> QueryBatch<'_> {
-        let instance = self.begin(view, index, time_us, false);
+        let instance = self.begin(view, index, time_us, Recording::Off);
         QueryBatch { runner: self, instance, answered: 0 }
     }
 
     /// Begins a batch whose queries record their reads, for [`QueryBatch::take_reads`]. Blocks.
     pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
-        QueryBatch { runner: self, instance: self.begin(view, index, 0, true), answered: 0 }
+        let instance = self.begin(view, index, 0, Recording::On);
+        QueryBatch { runner: self, instance, answered: 0 }
     }
 
-    fn load(&self, view: &Arc<dyn StateView>, module: ModuleHash) -> Result<(), Fault> {
-        if !self.engine.is_loaded(module) {
-            query::load_module(&**view, &*self.engine, module)?;
+    /// Finds the module that answers queries over `view`, and compiles it if necessary. Returns `None` if no module
+    /// is active.
+    fn load_target(
+        &self,
+        view: &dyn StateView,
+        index: u64,
+        time_us: u64,
+    ) -> Result<Option<QueryTarget>, Fault> {
+        let Some(target) = QueryTarget::of(view, index, time_us)? else { return Ok(None) };
+        if !self.engine.is_loaded(target.module) {
+            query::load_module(view, &*self.engine, target.module)?;
         }
-        Ok(())
+        Ok(Some(target))
     }
 
+    /// Stops the node, and returns the outcome for the query that has met the fault.
     fn failed(&self, fault: Fault) -> Outcome {
         self.failure.set(fault);
         Outcome::Unknown
     }
 
+    /// Prepares the module for a batch. An error is the outcome of every query of the batch.
     fn begin(
         &self,
         view: &Arc<dyn StateView>,
         index: u64,
         time_us: u64,
-        records_reads: bool,
+        recording: Recording,
     ) -> Result<QueryInstance<'_>, Outcome> {
-        let begun = QueryTarget::of(&**view, index, time_us).and_then(|target| {
-            if let Some(target) = &target {
-                self.load(view, target.module)?;
-            }
-            Ok(target)
-        });
-        let target = begun.map_err(|fault| self.failed(fault))?;
+        let target =
+            self.load_target(&**view, index, time_us).map_err(|fault| self.failed(fault))?;
         let target = target.ok_or(Outcome::NoModule)?;
-        let series = self.function_metrics.as_ref().map(|it| it.load(&**view, target.module));
+        let series =
+            self.function_metrics.as_ref().map(|metrics| metrics.load(&**view, target.module));
         let queries = self.engine.query_runner(target.module, &target.limits.module);
         let queries = queries.map_err(|error| match error {
             QueryError::Fault(fault) => self.failed(fault),
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
         let view = query::visible_state(Arc::clone(view));
-        let view = view.map_err(|fault| self.failed(fault))?;
-        // Outside of the visible state, so that it records the module's keys during a migration too.
-        let recorder = records_reads.then(|| Arc::new(RecordingView::new(Arc::clone(&view))));
-        let view = recorder.clone().map_or(view, |recorder| recorder as Arc<dyn StateView>);
+        let mut view = view.map_err(|fault| self.failed(fault))?;
+        let mut recorder = None;
+        if recording == Recording::On {
+            // The recorder wraps the visible state, and not the other way round. So it sees the keys as the module
+            // names them, even during a migration.
+            let recording_view = Arc::new(RecordingView::new(view));
+            recorder = Some(Arc::clone(&recording_view));
+            view = recording_view;
+        }
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
         Ok(QueryInstance { view, context, recorder, target, queries, series })
@@ -174,17 +198,22 @@ impl QueryBatch<'_> {
     /// Runs one query. Blocks.
     pub fn answer(&mut self, session: Option<SessionId>, asker: &Asker, payload: &[u8]) -> Outcome {
         let runner = self.runner;
-        // A dry run repeats queries without their sender, and shows them to the operator.
-        if self.answered < RECENT_PER_BATCH && matches!(asker, Asker::Client(_)) {
+        let is_from_client = matches!(asker, Asker::Client(_));
+        // Do not keep the queries of users. A dry run repeats queries without their sender, and shows them to the
+        // operator.
+        if is_from_client && self.answered < RECENT_PER_BATCH {
             runner.remember(payload);
         }
         self.answered += 1;
-        let answered = match (&mut self.instance, &runner.node, asker) {
-            (Ok(instance), Some(node), Asker::Client(_)) if payload == DESCRIBE_QUERY => {
+        let instance = match &mut self.instance {
+            Ok(instance) => instance,
+            Err(outcome) => return outcome.clone(),
+        };
+        let answered = match &runner.node {
+            Some(node) if is_from_client && payload == DESCRIBE_QUERY => {
                 Description::answer(&*instance.view, node.cluster())
             }
-            (Ok(instance), ..) => instance.answer(session, asker, payload),
-            (Err(outcome), ..) => Ok(outcome.clone()),
+            _ => instance.answer(session, asker, payload),
         };
         answered.unwrap_or_else(|fault| runner.failed(fault))
     }
@@ -196,8 +225,10 @@ impl QueryBatch<'_> {
 
     /// Returns the keys that queries have read since the last call.
     pub(crate) fn take_reads(&self) -> ReadSet {
-        let recorder = self.instance.as_ref().ok().and_then(|it| it.recorder.as_ref());
-        recorder.map(|recorder| recorder.take()).unwrap_or_default()
+        match &self.instance {
+            Ok(QueryInstance { recorder: Some(recorder), .. }) => recorder.take(),
+            _ => ReadSet::default(),
+        }
     }
 }
 
@@ -208,7 +239,7 @@ impl QueryInstance<'_> {
         asker: &Asker,
         payload: &[u8],
     ) -> Result<Outcome, Fault> {
-        let began = self.series.as_ref().map(|series| (series, series.now()));
+        let began = self.series.as_ref().map(|series| series.now());
         let (export, client, input) = match asker {
             Asker::Client(name) => {
                 (Export::Query, name.clone(), self.target.input(session, payload))
@@ -228,7 +259,9 @@ impl QueryInstance<'_> {
             Ok(ModuleReturn::NextStep(_)) => Outcome::Trapped { code: Trap::BadOutcome as u8 },
             Err(trap) => Outcome::Trapped { code: trap as u8 },
         };
-        if let Some((series, began)) = began {
+        if let Some(series) = &self.series
+            && let Some(began) = began
+        {
             series.count_query(payload, &outcome, began);
         }
         Ok(outcome)

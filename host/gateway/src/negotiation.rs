@@ -1,7 +1,7 @@
-//! Both sides of the negotiations with which a connection may begin.
+//! Negotiates the optional features of the session protocol at the start of a connection. Both sides are here.
 //!
-//! Each offer is a topology request with a special nonce. A node that does not know the offer answers with its
-//! topology, and so declines.
+//! A released message never changes, so an offer is an ordinary request for the topology (the members and the leader)
+//! with a special nonce. An older node does not know the nonce. It answers with its topology, and so declines.
 //!
 //! | the client offers | its nonce | the node accepts with |
 //! |---|---|---|
@@ -18,9 +18,17 @@ pub fn offer_revision() -> Vec<u8> {
     Revision::NEWEST.announcement().encode().expect("the message has no large field")
 }
 
-/// If `nonce` announces the revision of a client, returns this revision and the nonce for the answer.
-pub(crate) fn accept_revision(nonce: Nonce) -> Option<(Revision, Nonce)> {
-    Some((Revision::of_client(nonce)?, Revision::NEWEST.answer()))
+/// A client's offer of its revision, as the node has accepted it.
+pub(crate) struct AcceptedRevision {
+    pub(crate) client_revision: Revision,
+    /// The nonce for the topology in the answer. It tells the client the revision of this node.
+    pub(crate) answer_nonce: Nonce,
+}
+
+/// Returns `None` if `nonce` belongs to an ordinary request for the topology.
+pub(crate) fn accept_revision(nonce: Nonce) -> Option<AcceptedRevision> {
+    let client_revision = Revision::of_client(nonce)?;
+    Some(AcceptedRevision { client_revision, answer_nonce: Revision::NEWEST.answer() })
 }
 
 /// Returns the frame that offers channels. It counts only as the first frame of a connection.

@@ -9,7 +9,7 @@ use super::entry_results::CompletedEntry;
 use super::{Gateway, Role};
 
 impl Gateway {
-    /// Proposes queued operations, unless enough entries are in flight or the memtable is full.
+    /// Proposes queued operations, unless there is a hold, the memtable is full, or enough entries are in flight.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
             && !self.holds.is_held()
@@ -23,12 +23,13 @@ impl Gateway {
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
-            let (functions, state) = (self.deps.function_metrics.clone(), self.deps.state.clone());
+            let function_metrics = self.deps.function_metrics.clone();
+            let state = self.deps.state.clone();
             match self.deps.consensus.submit(proposal).await {
                 Ok(applied) => self.entries.push_back(Box::pin(async move {
                     let result = applied.await;
                     if let Ok(applied) = &result {
-                        functions.count_commands(&state, &entry.operations, applied).await;
+                        function_metrics.count_commands(&state, &entry.operations, applied).await;
                     }
                     CompletedEntry { term, submitted_at, requesters, result }
                 })),

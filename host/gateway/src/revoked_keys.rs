@@ -1,4 +1,7 @@
-//! The leader's own check of revocations. A node admits clients by the list that it has applied, which may be old.
+//! The leader's own check for revoked keys.
+//!
+//! The list of clients is part of the replicated data. Each node admits clients by the version that it has applied,
+//! which may be old. So the leader checks again, also for the clients on whose behalf other nodes act.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +13,16 @@ use super::connections::Connection;
 
 #[derive(Debug, Default)]
 pub(super) struct RevokedKeys {
-    /// Version of the list of clients.
+    /// The version of the list of clients from which `keys` was read.
     version: u64,
     keys: BTreeSet<[u8; 32]>,
 }
 
 impl RevokedKeys {
+    /// Returns true if the client's key is revoked. If a node acts for a client, the key of that client counts.
     pub(super) fn has_key_of(&self, connection: &Connection) -> bool {
-        let key = connection.acts_for.key.or_else(|| connection.caller.as_ref()?.key);
+        let own_key = connection.caller.as_ref().and_then(|caller| caller.key);
+        let key = connection.acts_for.key.or(own_key);
         key.is_some_and(|key| self.keys.contains(&key))
     }
 
@@ -27,8 +32,8 @@ impl RevokedKeys {
             return Ok(false);
         }
         let list = query::access_list(state)?;
-        *self =
-            Self { version: list.version, keys: list.revoked.iter().map(|it| it.key).collect() };
+        self.version = list.version;
+        self.keys = list.revoked.iter().map(|revoked| revoked.key).collect();
         Ok(true)
     }
 }
@@ -39,10 +44,12 @@ impl Clients {
         if self.deps.options.ignores_revocations {
             return;
         }
-        match self.revoked.update(&*self.deps.state.view()) {
-            Ok(true) => {}
-            Ok(false) => return,
+        let has_changed = match self.revoked.update(&*self.deps.state.view()) {
+            Ok(has_changed) => has_changed,
             Err(fault) => return self.deps.consensus.fail(fault),
+        };
+        if !has_changed {
+            return;
         }
         for (id, connection) in self.connections.iter() {
             if connection.binding.is_some() && self.revoked.has_key_of(connection) {

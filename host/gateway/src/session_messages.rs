@@ -55,7 +55,8 @@ impl Leader<'_> {
     ) {
         let Some(binding) = self.command_binding(id, lowest_pending) else { return };
         let SessionBinding { session, generation } = binding;
-        let (command, bytes) = (CommandId::InSession(request), payload.len());
+        let command = CommandId::InSession(request);
+        let bytes = payload.len();
         if let Err(outcome) = self.check_command(id, bytes) {
             return self.clients.refuse_command(id, command, outcome);
         }

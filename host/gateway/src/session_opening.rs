@@ -1,4 +1,8 @@
 //! Requests to create or continue a session.
+//!
+//! The leader checks such a request, and proposes an operation for it. The client gets its answer when the operation is
+//! applied. In two cases, the request first waits for a ReadIndex: while this node is still taking over as the leader,
+//! and if the session seems not to exist, because a deposed leader must not tell a client so.
 
 use quorate_core::entry::{NewSession, Operation, RequestNumbering};
 use quorate_core::query;
@@ -6,13 +10,15 @@ use quorate_core::records::{CLIENT_CAPABILITY, RESERVED_CAPABILITIES};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::v2::{ReceivedRequest, RejectReason};
 use quorate_protocol::{Capabilities, CreationKey, Nonce, SessionId, SessionSecret, Version};
+use quorate_schema::Place;
 
 use super::batcher::{QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader::Leader;
-use super::place::{ExpectedPlace, PLACE_CAPABILITY, StoredPlace, WRONG_PLACE};
+use super::place::{ExpectedPlace, PLACE_CAPABILITY, WRONG_PLACE};
 use super::reads::{PendingRead, Reads};
+use super::reserved::stored_place;
 use super::{Gateway, Role};
 
 #[derive(Debug)]
@@ -114,10 +120,11 @@ impl Leader<'_> {
         }
     }
 
-    /// Returns true if it has rejected the request of a revoked key.
-    fn rejects_revoked(&self, id: ConnectionId, nonce: Nonce) -> bool {
+    /// Rejects the request if the client's key is revoked. Returns true in that case.
+    fn reject_if_revoked(&self, id: ConnectionId, nonce: Nonce) -> bool {
         let connection = self.clients.connections.get(id);
-        let is_revoked = connection.is_some_and(|it| self.clients.revoked.has_key_of(it));
+        let is_revoked =
+            connection.is_some_and(|connection| self.clients.revoked.has_key_of(connection));
         if is_revoked {
             let message = "the key of the client is revoked".to_owned();
             self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
@@ -126,7 +133,7 @@ impl Leader<'_> {
     }
 
     fn create_session(&mut self, id: ConnectionId, nonce: Nonce, creation: Creation) {
-        if self.rejects_revoked(id, nonce) {
+        if self.reject_if_revoked(id, nonce) {
             return;
         }
         let Creation { key, timeout_ms, capabilities: Capabilities(mut capabilities) } = creation;
@@ -140,9 +147,9 @@ impl Leader<'_> {
         {
             return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
         }
-        // The module does not see this capability, so the log is the same without it.
+        // This capability is only for the check here. Remove it, so that it reaches neither the log nor the module.
         if let Some(expected) = capabilities.remove(PLACE_CAPABILITY) {
-            let stored = match StoredPlace::read(&*self.deps.state.view()) {
+            let stored = match stored_place(&*self.deps.state.view()) {
                 Ok(stored) => stored,
                 Err(fault) => return self.deps.consensus.fail(fault),
             };
@@ -153,8 +160,10 @@ impl Leader<'_> {
         let version = connection.version;
         let client = self.clients.client_name(id);
         let creation_key = hash_of_key(key, client.as_deref());
-        capabilities.extend(client.map(|name| (CLIENT_CAPABILITY.to_owned(), name)));
-        let (sequence, secret) = match version {
+        if let Some(name) = client {
+            capabilities.insert(CLIENT_CAPABILITY.to_owned(), name);
+        }
+        let (numbering, secret) = match version {
             Some(Version::V1) => (RequestNumbering::Any, SessionSecret::NONE),
             _ => (RequestNumbering::Consecutive, SessionSecret(self.deps.driver.random())),
         };
@@ -164,7 +173,7 @@ impl Leader<'_> {
             creation_key,
             secret_hash: hash_of_secret(&secret),
             timeout_ms,
-            numbering: sequence,
+            numbering,
             capabilities,
         });
         let requester = Requester::CreateSession { connection: id, nonce, secret };
@@ -172,10 +181,11 @@ impl Leader<'_> {
     }
 
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
-        if self.rejects_revoked(id, nonce) {
+        if self.reject_if_revoked(id, nonce) {
             return;
         }
-        if let Some(caller) = self.clients.connections.get(id).and_then(|it| it.caller.as_ref()) {
+        let connection = self.clients.connections.get(id);
+        if let Some(caller) = connection.and_then(|connection| connection.caller.as_ref()) {
             match caller.check_existing_session(&*self.deps.state.view(), session) {
                 Ok(Ok(())) => {}
                 Ok(Err(problem)) => {
@@ -225,12 +235,13 @@ impl Leader<'_> {
 fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
     let mut chosen = capabilities.0.keys().filter(|key| *key != PLACE_CAPABILITY);
     if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
+        // Keep the last three words: the CLI of release 0.1.3 decides by them.
         return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
 }
 
-fn check_place(expected: &str, stored: Option<&StoredPlace>) -> Result<(), String> {
+fn check_place(expected: &str, stored: Option<&Place>) -> Result<(), String> {
     let expected: ExpectedPlace =
         expected.parse().map_err(|why| format!("{PLACE_CAPABILITY} {why}"))?;
     expected.check(stored).map_err(|why| format!("{WRONG_PLACE}{why}"))
@@ -266,7 +277,7 @@ pub(super) fn check_claim(
     Ok(if is_known { Ok(()) } else { Err(RejectReason::HistoryLost) })
 }
 
-/// Hashes a secret for the log and the data. No secret becomes zeros.
+/// Hashes a secret for the log and the data. A missing secret becomes zeros.
 fn hash_of_secret(secret: &SessionSecret) -> [u8; 32] {
     if secret.is_none() {
         return [0; 32];
@@ -275,7 +286,7 @@ fn hash_of_secret(secret: &SessionSecret) -> [u8; 32] {
 }
 
 /// Hashes a creation key for the log and the data, because a client with the key gets the session.
-/// Two clients with the same key get different hashes. No key becomes zeros.
+/// Two clients with the same key get different hashes. A missing key, which is all zeros, stays as it is.
 fn hash_of_key(key: CreationKey, client: Option<&str>) -> CreationKey {
     if key.0 == [0; 16] { key } else { CreationKey(key_of_client(key.0, client)) }
 }

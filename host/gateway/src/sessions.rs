@@ -117,7 +117,7 @@ impl Sessions {
         }
     }
 
-    /// Lets a session expire at `deadline` at the latest, unless it gets another connection than this one.
+    /// Makes a session expire at `deadline` at the latest. Does nothing if it has moved to a different connection.
     pub(super) fn shorten(
         &mut self,
         session: SessionId,
@@ -297,13 +297,18 @@ struct OutboxCursor {
 impl OutboxCursor {
     /// Returns how many requests, and how many bytes of them, may be sent now.
     fn window(&self) -> Option<(usize, usize)> {
-        let bytes: usize = self.in_flight.values().sum();
+        // A request stays in flight until its acknowledgement is applied, but the client is done with it earlier.
         let at_client =
             self.in_flight.keys().filter(|request| Some(**request) > self.acknowledging);
-        let count = REQUESTS_IN_FLIGHT_MAX.checked_sub(at_client.count());
-        let count = count.min(REQUESTS_UNSETTLED_MAX.checked_sub(self.in_flight.len()));
-        let bytes = REQUEST_BYTES_IN_FLIGHT_MAX.checked_sub(bytes);
-        Some((count.filter(|count| *count > 0)?, bytes.filter(|bytes| *bytes > 0)?))
+        let room_at_client = REQUESTS_IN_FLIGHT_MAX.saturating_sub(at_client.count());
+        let room_in_flight = REQUESTS_UNSETTLED_MAX.saturating_sub(self.in_flight.len());
+        let count = room_at_client.min(room_in_flight);
+        let bytes_in_flight: usize = self.in_flight.values().sum();
+        let bytes = REQUEST_BYTES_IN_FLIGHT_MAX.saturating_sub(bytes_in_flight);
+        if count == 0 || bytes == 0 {
+            return None;
+        }
+        Some((count, bytes))
     }
 
     fn sent(&mut self, request: RequestId, bytes: usize, now: Instant) {
@@ -341,7 +346,7 @@ impl OutboxCursor {
         if self.next.is_some_and(|next| next <= up_to) {
             self.next = None;
         }
-        self.waiting_since = (!self.in_flight.is_empty()).then_some(now);
+        self.waiting_since = if self.in_flight.is_empty() { None } else { Some(now) };
         acknowledged
     }
 }

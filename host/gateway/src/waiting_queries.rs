@@ -1,5 +1,8 @@
-//! The query `{"quorate.after":INDEX}`, which waits for the next log entry. With it, a relay need not poll a cluster
-//! at rest.
+//! Answers the query `{"quorate.after":INDEX}`, a long poll for the next log entry. The module never sees it.
+//!
+//! A relay carries messages between services. With this query, it learns of a change at once, and need not keep polling
+//! an idle cluster. The answer is `null`. It comes as soon as the applied index of this node differs from `INDEX`, or
+//! after [`WAIT_MAX`].
 
 use std::time::Duration;
 
@@ -8,6 +11,7 @@ use quorate_protocol::v2::Outcome;
 use super::Gateway;
 use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
+use super::reserved::index_in_after_query;
 
 /// Shorter than the time after which a client repeats a query.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -19,39 +23,43 @@ pub(super) struct WaitingQueries {
     queries: Vec<PendingQuery>,
 }
 
-fn known_index(payload: &[u8]) -> Option<u64> {
-    let number = payload.strip_prefix(br#"{"quorate.after":"#)?.strip_suffix(b"}")?;
-    str::from_utf8(number).ok()?.parse().ok()
-}
-
 impl Gateway {
-    /// Queues a query that may run now, or holds it if it waits for an entry.
+    /// Takes a query that is ready to run. Passes it on to the module, unless it is a client's `quorate.after`.
     pub(super) fn accept_query(&mut self, query: PendingQuery) {
-        let known = known_index(&query.payload).filter(|_| matches!(query.asker, Asker::Client(_)));
-        let Some(known) = known else { return self.queries.push(query) };
-        self.end_waits();
-        let index = self.deps.state.view().applied_index();
-        if known != index {
-            return self.end_wait(query, index);
+        let is_from_client = matches!(query.asker, Asker::Client(_));
+        match index_in_after_query(&query.payload) {
+            Some(known_index) if is_from_client => self.wait_for_entry(query, known_index),
+            _ => self.queries.push(query),
         }
-        if self.waiting.queries.is_empty() {
-            self.waiting.index = index;
+    }
+
+    fn wait_for_entry(&mut self, query: PendingQuery, known_index: u64) {
+        // All queries in the list share one index, so first answer those that wait for an older one.
+        self.answer_waiting_queries();
+        let applied_index = self.deps.state.view().applied_index();
+        if known_index != applied_index {
+            return self.answer_after_query(query, applied_index);
         }
-        self.waiting.queries.push(query);
+        if self.waiting_queries.queries.is_empty() {
+            self.waiting_queries.index = applied_index;
+        }
+        self.waiting_queries.queries.push(query);
     }
 
     /// Answers all waiting queries if an entry was applied, or if the oldest has waited long enough.
-    pub(super) fn end_waits(&mut self) {
-        let Some(oldest) = self.waiting.queries.first() else { return };
-        let index = self.deps.state.view().applied_index();
-        if index != self.waiting.index || self.deps.driver.now() >= oldest.arrived_at + WAIT_MAX {
-            for query in std::mem::take(&mut self.waiting.queries) {
-                self.end_wait(query, index);
+    pub(super) fn answer_waiting_queries(&mut self) {
+        let Some(oldest) = self.waiting_queries.queries.first() else { return };
+        let applied_index = self.deps.state.view().applied_index();
+        let has_new_entry = applied_index != self.waiting_queries.index;
+        let has_timed_out = self.deps.driver.now() >= oldest.arrived_at + WAIT_MAX;
+        if has_new_entry || has_timed_out {
+            for query in std::mem::take(&mut self.waiting_queries.queries) {
+                self.answer_after_query(query, applied_index);
             }
         }
     }
 
-    fn end_wait(&mut self, query: PendingQuery, index: u64) {
+    fn answer_after_query(&mut self, query: PendingQuery, index: u64) {
         self.clients.connections.query_done(query.connection, query.payload.len());
         let outcome = Outcome::Success { payload: b"null".to_vec() };
         self.deps.respond_to_query(query.connection, query.correlation, index, outcome);

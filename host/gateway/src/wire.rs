@@ -1,5 +1,5 @@
 //! Protocol versions: the gateway works with the messages of version 2, and translates those of
-//! version 1.
+//! version 1, which is the protocol of zio-raft's clients.
 
 use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage, SessionCloseReason,
@@ -9,13 +9,19 @@ use quorate_protocol::{
     CreationKey, DecodeError, NodeId, SessionId, SessionSecret, Version, v1, v2,
 };
 
-/// A message from a client.
+/// A message from a client. Only a numbered command has a `position`, which the client sends in front of the command.
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Only a command with an idempotency key uses the position.
-    Message(ClientMessage, Option<SequencePosition>),
-    ForUser(UserMessage, Option<SequencePosition>),
-    /// A query of version 1 has no counterpart in version 2, because its correlation is a text.
+    Message {
+        message: ClientMessage,
+        position: Option<SequencePosition>,
+    },
+    /// A node sends this on behalf of a user.
+    ForUser {
+        message: UserMessage,
+        position: Option<SequencePosition>,
+    },
+    /// A query of version 1 has no counterpart in version 2, because its correlation is a string.
     QueryV1 {
         correlation: String,
         payload: Vec<u8>,
@@ -33,21 +39,30 @@ pub(super) enum Correlation {
 pub(super) fn decode(version: Version, frame: &[u8]) -> Result<Option<Request>, DecodeError> {
     match version {
         Version::V1 => v1::ClientMessage::decode(frame).map(from_v1),
-        Version::V2 => match SequencePosition::decode(frame) {
-            Ok((position, command)) => from_v2(command, Some(position)),
-            Err(DecodeError::UnknownTag { .. }) => from_v2(frame, None),
-            Err(error) => Err(error),
-        }
-        .map(Some),
+        Version::V2 => decode_v2(frame).map(Some),
     }
 }
 
-fn from_v2(frame: &[u8], position: Option<SequencePosition>) -> Result<Request, DecodeError> {
+fn decode_v2(frame: &[u8]) -> Result<Request, DecodeError> {
+    match SequencePosition::decode(frame) {
+        Ok((position, command)) => decode_v2_message(command, Some(position)),
+        // The frame does not begin with a position.
+        Err(DecodeError::UnknownTag { .. }) => decode_v2_message(frame, None),
+        Err(error) => Err(error),
+    }
+}
+
+fn decode_v2_message(
+    frame: &[u8],
+    position: Option<SequencePosition>,
+) -> Result<Request, DecodeError> {
     match ClientMessage::decode(frame) {
+        Ok(message) => Ok(Request::Message { message, position }),
+        // The messages for users have tags of their own.
         Err(DecodeError::UnknownTag { .. }) => {
-            Ok(Request::ForUser(UserMessage::decode(frame)?, position))
+            Ok(Request::ForUser { message: UserMessage::decode(frame)?, position })
         }
-        decoded => Ok(Request::Message(decoded?, position)),
+        Err(error) => Err(error),
     }
 }
 
@@ -61,7 +76,7 @@ fn from_v1(message: v1::ClientMessage) -> Option<Request> {
             capabilities,
         },
         M::ContinueSession { session, nonce } => ClientMessage::ContinueSession {
-            // No session has the nil id, so a text that is no session id matches none.
+            // No session has the nil id, so a string that is not a session id matches no session.
             session: session.parse().unwrap_or(SessionId([0; 16])),
             secret: SessionSecret::NONE,
             nonce,
@@ -78,7 +93,7 @@ fn from_v1(message: v1::ClientMessage) -> Option<Request> {
             return Some(Request::QueryV1 { correlation, payload });
         }
     };
-    Some(Request::Message(message, None))
+    Some(Request::Message { message, position: None })
 }
 
 /// Encodes a message in the client's version. Returns `None` if version 1 has no such message; the

@@ -1,4 +1,8 @@
-//! Connects the gateway to the ZeroMQ listener, to its channels, and to the node itself.
+//! The [`ClientSocket`] of a real node.
+//!
+//! It joins three kinds of connections: sockets of the ZeroMQ listener, [channels](crate::channels) within such
+//! sockets, and [connections from the node to itself](crate::local_connections). [`ZmtpClientSocket`] sends the
+//! gateway's frames, and [`forward`] brings the listener's events to the gateway.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,6 +98,12 @@ fn raise(counter: &Counter, count: u64) {
     counter.inner().fetch_max(count, Ordering::Relaxed);
 }
 
+/// The key of an open connection, and the client to which the key belonged when the connection began.
+struct Authenticated {
+    key: PublicKey,
+    caller: Caller,
+}
+
 /// Forwards events of the listener to the gateway, until one of them ends. `caller_with` finds the
 /// client to which a key belongs.
 ///
@@ -105,17 +115,15 @@ pub async fn forward(
     gateway: mpsc::Sender<ClientSocketEvent>,
     caller_with: impl Fn(&PublicKey) -> Option<Caller> + Send,
 ) {
-    // The key was removed a moment ago, so the listener closes the connection.
-    let unknown = Caller::default;
     let mut security = server.security();
-    let mut callers = BTreeMap::<RoutingId, (PublicKey, Caller)>::new();
+    let mut authenticated = BTreeMap::<RoutingId, Authenticated>::new();
     let mut sockets = Demultiplexer::default();
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
             Ok(()) = security.changed() => {
-                for (id, (key, caller)) in &callers {
-                    if caller_with(key).is_some_and(|now| now != *caller) {
+                for (id, Authenticated { key, caller }) in &authenticated {
+                    if caller_with(key).is_some_and(|current| current != *caller) {
                         server.close(*id);
                     }
                 }
@@ -125,8 +133,13 @@ pub async fn forward(
         match event {
             None => return,
             Some(ConnectionEvent::Connected { id, remote, key, .. }) => {
-                let caller = key.map(|key| caller_with(&key).unwrap_or_else(unknown));
-                callers.extend(key.zip(caller.clone()).map(|known| (id, known)));
+                // An unknown key gets no rights. It was removed a moment ago, so the listener closes the connection.
+                let caller = key.map(|key| caller_with(&key).unwrap_or_default());
+                if let Some(key) = key
+                    && let Some(caller) = caller.clone()
+                {
+                    authenticated.insert(id, Authenticated { key, caller });
+                }
                 sockets.connected(id.get(), remote.to_string(), caller);
             }
             Some(ConnectionEvent::Message { id, payload }) => {
@@ -141,7 +154,7 @@ pub async fn forward(
                 }
             }
             Some(ConnectionEvent::Disconnected { id, .. }) => {
-                callers.remove(&id);
+                authenticated.remove(&id);
                 sockets.disconnected(id.get());
             }
         }

@@ -1,6 +1,8 @@
 //! The settings and the state of the API, which all requests share.
+//!
+//! The API listens before its node has started, and answers with the status 503 until then. [`Api`] has the parts that
+//! exist from the beginning. [`Api::set_started`] adds those that need the running node.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -8,38 +10,40 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use quorate_core::{levels, query};
-use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_raft::network::tls::Tls;
-use quorate_runtime::drive::Driver;
-use quorate_runtime::metrics::{Metrics, Reason, Slug};
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Metrics, Reason, Slug, observe};
 use quorate_zmtp::RateLimit;
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
-use crate::calls;
-use crate::cluster::Cluster;
 use crate::batch::RUNNING_CALLS_MAX;
-use crate::limits::{ApiLimits, Counted};
+use crate::cluster::Cluster;
+use crate::limits::ApiLimits;
 use crate::link::LeaderLink;
 use crate::problem::Problem;
+use crate::routes::{Route, metrics_label};
+use crate::sender::ApiClient;
 use crate::sequences::Turns;
-use crate::server::{self, ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
+use crate::server;
 use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 use crate::visitors::Visitors;
 
-/// A connection ends if the client takes no data for this long. Otherwise this node would keep the session
-/// of a dead reader alive for a quarter of an hour.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
+/// Time in which the leader must answer a command or query.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+/// Time for [`Api::wait_until_up_to_date`].
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
+/// The reason for a refusal by a node that may be cut off from its cluster.
+pub(crate) const CUT_OFF: &str =
+    "no leader confirms that this node has the newest data; use another node";
 /// Limit of the bodies of all running requests.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
 /// Stale queries that run at the same time, each on a thread. Further ones wait.
 const STALE_QUERIES_MAX: usize = 8;
 
-/// Returns the client with a token. `None` stands for a request without a token. The error says why the
-/// request is refused.
+/// Looks up the token of a request, if it has one, in the list of clients. Returns `Ok(None)` for a client without a
+/// name, which may do everything. The error says why the request is refused.
 pub type Clients = Arc<dyn Fn(Option<&str>) -> Result<Option<Caller>, &'static str> + Send + Sync>;
 
 /// The error of [`Clients`] while the node starts or joins. The sender may try again.
@@ -54,13 +58,13 @@ pub struct ApiOptions {
     /// stands for all its ports.
     pub origins: Vec<String>,
     pub clients: Clients,
-    /// Changes after `clients` has. Streams then check that their readers still have their rights.
+    /// Signals a change of the list of clients. Streams then check that their readers still have their rights.
     pub clients_changed: watch::Receiver<()>,
     pub users: UserOptions,
     /// Certificate for encrypted connections. `None` for connections without encryption.
     pub tls: Option<watch::Receiver<Tls>>,
     pub limits: ApiLimits,
-    /// Live queries of all streams together.
+    /// Limit for the live queries of all streams together.
     pub live_queries_max: usize,
     pub metrics: Arc<Metrics>,
     /// Becomes true when the node stops. Streams end then, and requests get a few more seconds.
@@ -81,73 +85,88 @@ pub struct Api {
     log_limit: RateLimit,
     /// Time in which the leader must answer a command or query.
     pub(crate) answer_time: Duration,
-    /// Bytes that the bodies of further requests may have.
+    /// One permit for each byte in the bodies of running requests.
     pub(crate) body_bytes: Arc<Semaphore>,
-    pub(crate) gathered_calls: Semaphore,
+    /// One permit for each running call of a batch.
+    pub(crate) batched_calls: Semaphore,
     pub(crate) turns: Arc<Turns>,
-    /// The cluster was seen to take numbered commands. Levels never fall.
+    /// Caches a positive result of [`Api::has_sequences`]. The feature levels of a cluster never fall.
     has_sequences: AtomicBool,
     pub(crate) users: Users,
     pub(crate) visitors: Arc<Visitors>,
     started: OnceLock<StartedApi>,
 }
 
+/// The parts of the API that exist once the node has started.
 #[derive(Debug)]
 pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
     pub(crate) link: Arc<LeaderLink>,
     pub(crate) streams: Streams,
+    /// One permit for each running stale query.
     pub(crate) stale_queries: Arc<Semaphore>,
-    pub(crate) live_places: Arc<Semaphore>,
+    /// One permit for each live query of clients and users.
+    pub(crate) live_query_permits: Arc<Semaphore>,
 }
 
 impl Api {
-    fn new(options: ApiOptions, driver: Driver) -> Self {
-        let (log_limit, body_bytes) =
-            (RateLimit::new(1, driver.now()), Arc::new(Semaphore::new(BODY_BYTES_TOTAL)));
-        let answer_time = calls::ANSWER_TIME_MAX;
-        let users = Users::start(&options.users, options.limits, &options.metrics, &driver);
-        let visitors = Arc::new(Visitors::new(options.limits));
+    pub(crate) fn new(options: ApiOptions, driver: Driver) -> Self {
         Self {
-            options,
-            driver,
-            log_limit,
-            answer_time,
-            body_bytes,
-            gathered_calls: Semaphore::new(RUNNING_CALLS_MAX),
+            log_limit: RateLimit::new(1, driver.now()),
+            answer_time: ANSWER_TIME_MAX,
+            body_bytes: Arc::new(Semaphore::new(BODY_BYTES_TOTAL)),
+            batched_calls: Semaphore::new(RUNNING_CALLS_MAX),
             turns: Arc::default(),
             has_sequences: AtomicBool::new(false),
-            users,
-            visitors,
+            users: Users::start(&options.users, options.limits, &options.metrics, &driver),
+            visitors: Arc::new(Visitors::new(options.limits)),
             started: OnceLock::new(),
+            options,
+            driver,
         }
     }
 
     /// Serves requests from now on. Before, they are answered with status 503.
     pub fn set_started(&self, cluster: Cluster) {
-        let link = LeaderLink::new(&cluster, self.options.limits.to_nodes);
-        let streams = Streams::new(self.options.limits);
-        let stale_queries = Arc::new(Semaphore::new(STALE_QUERIES_MAX));
-        let live_places = Arc::new(Semaphore::new(self.options.live_queries_max));
+        let started = StartedApi {
+            link: LeaderLink::new(&cluster, self.options.limits.to_nodes),
+            streams: Streams::new(self.options.limits),
+            stale_queries: Arc::new(Semaphore::new(STALE_QUERIES_MAX)),
+            live_query_permits: Arc::new(Semaphore::new(self.options.live_queries_max)),
+            cluster,
+        };
         // A node starts once.
-        let _ = self.started.set(StartedApi { cluster, link, streams, stale_queries, live_places });
+        let _ = self.started.set(started);
     }
 
-    /// Returns the cause if the node refuses all users, although it has a provider.
+    /// Returns the cause if the node refuses all users, although it has a login provider.
     pub fn users_problem(&self) -> Option<String> {
         self.users.problem()
     }
 
-    /// Returns true if all members take numbered commands.
+    /// Returns true if all members support [numbered commands](crate::sequences).
     pub(crate) fn has_sequences(&self) -> bool {
-        if !self.has_sequences.load(Relaxed)
-            && let Some(started) = self.started.get()
-            && query::levels(&*started.cluster.state.view())
-                .is_ok_and(|it| it.core >= levels::SEQUENCES)
-        {
-            self.has_sequences.store(true, Relaxed);
+        if self.has_sequences.load(Relaxed) {
+            return true;
         }
-        self.has_sequences.load(Relaxed)
+        let Some(started) = self.started.get() else { return false };
+        let Ok(current) = query::levels(&*started.cluster.state.view()) else { return false };
+        if current.core < levels::SEQUENCES {
+            return false;
+        }
+        self.has_sequences.store(true, Relaxed);
+        true
+    }
+
+    /// Waits until this node has applied every command that was acknowledged before. Fails if no leader confirms that
+    /// within a few seconds.
+    pub(crate) async fn wait_until_up_to_date(&self) -> Result<(), Problem> {
+        let live_queries = &self.started()?.cluster.live_queries;
+        tokio::select! {
+            biased;
+            () = live_queries.catch_up() => Ok(()),
+            () = self.after(CATCH_UP_TIME_MAX, Duration::ZERO) => Err(self.gave_up(CUT_OFF)),
+        }
     }
 
     /// Returns true if a client still has the rights that it had.
@@ -160,7 +179,8 @@ impl Api {
         self.started.get().is_some_and(|started| started.cluster.consensus.members().is_empty())
     }
 
-    /// Returns the signal to call [`Api::is_current`]. It is set at first, for a change since the request arrived.
+    /// Returns the signal at which a stream must call [`Api::is_current`]. It fires once at the start, because the list
+    /// of clients may have changed since the request arrived.
     pub(crate) fn clients_changed(&self) -> watch::Receiver<()> {
         let mut changed = self.options.clients_changed.clone();
         changed.mark_changed();
@@ -184,10 +204,10 @@ impl Api {
         server::wait_unless_stopping(self.stopping(), Some(time), after_stop).await;
     }
 
-    /// Describes a request that had no effect, and whose time has ended.
+    /// Returns the problem of a request that had no effect, and that this node no longer tries to serve.
     pub(crate) fn gave_up(&self, reason: &str) -> Problem {
         if !*self.options.stopping.borrow() {
-            return calls::unavailable(reason);
+            return Problem::unavailable(reason);
         }
         let detail = format!("{reason}; use another node");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the node is stopping", detail)
@@ -204,6 +224,16 @@ impl Api {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, slug, title, detail)
     }
 
+    /// Counts an answered request, or a call of a batch, in the metrics.
+    pub(crate) fn count_request(&self, route: Option<Route>, status: StatusCode, began: Instant) {
+        let metrics = self.metrics();
+        let route = Slug(metrics_label(route));
+        metrics.http_requests.get_or_create(&HttpOutcome { route, status: status.as_u16() }).inc();
+        let elapsed = self.driver.now().saturating_duration_since(began);
+        observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
+    }
+
+    /// Counts and logs a refusal at a limit.
     pub(crate) fn note_limit(&self, reason: &'static str, detail: &str) {
         self.metrics().http_requests_refused.get_or_create(&Reason { reason: Slug(reason) }).inc();
         if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
@@ -213,147 +243,21 @@ impl Api {
 
     pub(crate) fn started(&self) -> Result<&StartedApi, Problem> {
         self.started.get().ok_or_else(|| {
-            let (status, title) = (StatusCode::SERVICE_UNAVAILABLE, "the node is starting");
-            Problem::new(status, "unavailable", title, "try again")
+            let title = "the node is starting";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", title, "try again")
         })
-    }
-}
-
-/// Listens for clients. They are served after [`Api::set_started`].
-///
-/// # Errors
-/// If the address cannot be bound.
-pub async fn serve(options: ApiOptions, driver: Driver) -> io::Result<(HttpServer, Arc<Api>)> {
-    let (address, limits) = (options.address, options.limits);
-    let handshake =
-        ApiHandshake { tls: options.tls.clone(), metrics: Arc::clone(&options.metrics) };
-    let api = Arc::new(Api::new(options, driver.clone()));
-    let options = server_options(limits);
-    let server = HttpServer::start(address, Arc::clone(&api), options, handshake, driver);
-    Ok((server.await?, api))
-}
-
-/// The API of a simulated node, whose connections are in memory. Cheap to clone.
-#[derive(Clone)]
-pub struct SimulatedApi(ConnectionServer<ApiHandshake, Arc<Api>>, Arc<Metrics>);
-
-impl SimulatedApi {
-    /// A request gives up after `answer_time`, so that short faults can reach this limit.
-    pub fn new(options: ApiOptions, cluster: Cluster, answer_time: Duration) -> Self {
-        let (driver, metrics) = (cluster.driver.clone(), Arc::clone(&options.metrics));
-        let api = Api { answer_time, ..Api::new(options, driver.clone()) };
-        api.set_started(cluster);
-        let handshake = ApiHandshake { tls: None, metrics: Arc::clone(&metrics) };
-        let (options, stopping) = (server_options(api.limits()), api.stopping());
-        Self(ConnectionServer::new(Arc::new(api), options, handshake, driver, stopping), metrics)
-    }
-
-    /// Serves a connection until it ends.
-    pub async fn serve(self, stream: Box<dyn ByteStream>) {
-        let counted = Arc::new(Counted::new(&self.1.http_connections));
-        let place = self.0.place();
-        self.0.serve(stream, counted, &place).await;
-    }
-}
-
-impl std::fmt::Debug for SimulatedApi {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimulatedApi").finish_non_exhaustive()
-    }
-}
-
-fn server_options(limits: ApiLimits) -> ServerOptions {
-    ServerOptions {
-        name: "HTTP",
-        connections_max: limits.busy(),
-        surplus_max: limits.surplus,
-        // Many clients can be behind one proxy.
-        connections_per_address: usize::MAX,
-        answers_half_closed: true,
-        connection_time_max: None,
-    }
-}
-
-/// Encrypts connections, if there is a certificate. Clients need none.
-#[derive(Clone)]
-struct ApiHandshake {
-    tls: Option<watch::Receiver<Tls>>,
-    metrics: Arc<Metrics>,
-}
-
-impl Handshake for ApiHandshake {
-    type Peer = Arc<Counted>;
-
-    async fn accept(
-        &self,
-        stream: TcpStream,
-        _: SocketAddr,
-    ) -> io::Result<(Box<dyn ByteStream>, Arc<Counted>)> {
-        let counted = Arc::new(Counted::new(&self.metrics.http_connections));
-        stream.set_nodelay(true)?;
-        #[cfg(target_os = "linux")]
-        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX))?;
-        let tls = self.tls.as_ref().map(|tls| tls.borrow().clone());
-        Ok(match tls {
-            Some(tls) => (Box::new(tls.accept_anyone(stream).await?), counted),
-            None => (Box::new(stream), counted),
-        })
-    }
-}
-
-/// The client that has sent a request.
-#[derive(Clone)]
-pub(crate) struct ApiClient {
-    /// `None` if it has no name.
-    pub(crate) caller: Option<Caller>,
-    pub(crate) token: Option<String>,
-}
-
-impl ApiClient {
-    pub(crate) fn name(&self) -> Option<&str> {
-        self.caller.as_ref().map(|caller| caller.name.as_str())
-    }
-
-    pub(crate) fn acting_for(&self) -> ActingFor {
-        let of = |caller: &Caller| ActingFor { name: caller.name.clone(), key: caller.key };
-        self.caller.as_ref().map(of).unwrap_or_default()
-    }
-
-    /// Fails if the client may not create a session with `capabilities`, or continue that of `claim`. The
-    /// leader cannot check this, because it sees the key of this node.
-    pub(crate) fn require_session(
-        &self,
-        cluster: &Cluster,
-        claim: Option<quorate_protocol::v2::SessionClaim>,
-        capabilities: &[(&str, &str)],
-    ) -> Result<(), Problem> {
-        let Some(caller) = &self.caller else { return Ok(()) };
-        let checked = match claim {
-            Some(claim) => caller
-                .check_existing_session(&*cluster.state.view(), claim.session)
-                .map_err(|fault| calls::unavailable(&fault.to_string()))?,
-            None => caller.check_session(capabilities.iter().map(|(name, _)| *name)),
-        };
-        checked.map_err(|reason| calls::not_allowed(&reason))
-    }
-
-    /// Fails if the client lacks a right.
-    pub(crate) fn require(&self, right: fn(&Caller) -> bool) -> Result<(), Problem> {
-        match &self.caller {
-            Some(caller) if !right(caller) => {
-                Err(calls::not_allowed(&format!("{} has no right to do this", caller.name)))
-            }
-            _ => Ok(()),
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
 
     use super::*;
-    use crate::routes::BODY_BYTES_MAX;
+    use crate::body::BODY_BYTES_MAX;
+    use crate::listener::serve;
+    use crate::server::HttpServer;
 
     const PAGE: &str = "https://shop.example";
     const COMMAND: &str = r#"[{"path":"/v1/call/add","key":"k"}]"#;
@@ -403,8 +307,8 @@ mod tests {
     #[tokio::test]
     async fn command_with_a_key_may_have_been_applied_before() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
-        let (unknown, no) =
-            (r#""applied":"unknown","attempt":"not-applied"}"#, r#""applied":"no"}"#);
+        let unknown = r#""applied":"unknown","attempt":"not-applied"}"#;
+        let no = r#""applied":"no"}"#;
         for (path, headers, end) in [
             ("/v1/call/add", "idempotency-key: k\r\n", unknown),
             ("/v1/call/%ff", "idempotency-key: k\r\n", unknown),
@@ -423,17 +327,17 @@ mod tests {
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
         api.has_sequences.store(true, Relaxed);
-        let gathered = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
+        let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
             r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;
-        let response = gathered("", calls).await;
+        let response = batch("", calls).await;
         for (start, end) in [
             (r#"{"call":0,"status":503,"#, r#""applied":"unknown","attempt":"not-applied"}}"#),
             (r#"{"call":1,"status":503,"#, r#""applied":"no"}}"#),
             (r#"{"call":2,"status":400,"#, r#""applied":"no"}}"#),
         ] {
             assert!(
-                response.lines().any(|it| it.starts_with(start) && it.ends_with(end)),
+                response.lines().any(|line| line.starts_with(start) && line.ends_with(end)),
                 "{response}"
             );
         }
@@ -445,11 +349,11 @@ mod tests {
             ("idempotency-key: k\r\n", calls, 400),
             ("", &too_many, 413),
         ] {
-            let response = gathered(headers, calls).await;
+            let response = batch(headers, calls).await;
             assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{response}");
         }
-        let _all = api.gathered_calls.try_acquire_many(RUNNING_CALLS_MAX as u32).unwrap();
-        assert_eq!(gathered("", calls).await.matches("too-many-calls").count(), 3);
+        let _all = api.batched_calls.try_acquire_many(RUNNING_CALLS_MAX as u32).unwrap();
+        assert_eq!(batch("", calls).await.matches("too-many-calls").count(), 3);
     }
 
     #[tokio::test]

@@ -1,25 +1,33 @@
-//! Repeats a command or query until the leader gives an outcome that will not change soon.
+//! Sends a command or query to the leader, and repeats it after transient failures, such as a change of the leader.
+//!
+//! Each attempt encodes the request, waits for its turn if it is a numbered command, sends it, and waits for the
+//! answer. An attempt ends in one of three ways:
+//!
+//! - It has an outcome that a repeat would not change soon. That is the result.
+//! - It fails, and certainly had no effect. The next attempt follows after a backoff.
+//! - It is *lost*: it was sent, but its outcome is unknown. The next attempt follows too, which is safe because a
+//!   command keeps its idempotency key or number. But the caller can no longer claim that the command had no effect.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
-use quorate_core::module::ModuleHash;
-use quorate_engine::PayloadKind;
+use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_gateway::acting_for::ActingFor;
 use quorate_protocol::v2::Outcome;
 
 use crate::api::Api;
-use crate::link::{FailedAttempt, Frame, LeaderAnswer, LeaderLink, SILENT};
-use crate::payloads::{RequestError, RequestJson};
+use crate::link::{FailedAttempt, Frame, LEADER_CHANGING, LeaderAnswer, LeaderLink, SILENT};
+use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::sender::Sender;
 use crate::sequences::Turn;
 
-/// Pauses before a request is sent again.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A command that the leader gets before its turn is sent again so often. The one before it may be in another request.
+/// The backoff between attempts doubles from the first value to the second.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Limit for the repeats of a numbered command that reaches the leader too early. The previous command may still be on
+/// its way, in a different request.
 const EARLY_REPEATS_MAX: u32 = 4;
-/// Replaces the rest of a request's time when the node stops.
+/// Once the node stops, the attempts have at most this much time left.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) const BEHIND: &str = "this node is behind the leader";
 
@@ -27,11 +35,11 @@ pub(crate) const BEHIND: &str = "this node is behind the leader";
 pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
     client: ActingFor,
-    /// A leader may have executed an attempt whose outcome this node has not learned.
-    pub(crate) is_one_lost: bool,
-    /// The present attempt may have been executed.
+    /// True if an attempt was lost, so that a leader may have executed it.
+    pub(crate) has_lost_one: bool,
+    /// True if the current attempt may have reached the leader.
     is_sent: bool,
-    /// The last failure, or the step that the request waits for.
+    /// The reason to report if the time runs out now: the last failure, or the step that the request waits for.
     reason: Cow<'static, str>,
     turn: Option<Turn>,
     early_repeats: u32,
@@ -39,13 +47,12 @@ pub(crate) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(crate) fn new(link: &'a LeaderLink, sender: &'a Sender) -> Self {
-        let (client, reason) = (sender.connection(), BEHIND.into());
         Self {
             link,
-            client,
-            is_one_lost: false,
+            client: sender.acting_for(),
+            has_lost_one: false,
             is_sent: false,
-            reason,
+            reason: BEHIND.into(),
             turn: None,
             early_repeats: 0,
         }
@@ -55,11 +62,11 @@ impl<'a> Attempts<'a> {
         Self { turn, ..self }
     }
 
-    /// Sends a request until it has an outcome, the majority is lost, or its time ends. Encodes it again for each
+    /// Sends a request until it has an outcome, the majority is lost, or its time is up. Encodes it again for each
     /// attempt, because the active module may have changed. `make_message` gets a correlation number, the hash of
     /// this module and the payload.
     ///
-    /// This node has applied the entry of the answer, so it has the module that can decode it.
+    /// On success, this node has applied the entry of the answer, so it has the module that can decode the answer.
     pub(crate) async fn run(
         &mut self,
         api: &Api,
@@ -70,7 +77,7 @@ impl<'a> Attempts<'a> {
             biased;
             result = self.repeat(request, &make_message) => result,
             () = api.after(api.answer_time, STOP_TIME_MAX) => {
-                self.is_one_lost |= self.is_sent;
+                self.has_lost_one |= self.is_sent;
                 Err(RequestError::NotNow(self.reason.to_string()))
             }
         }
@@ -82,22 +89,16 @@ impl<'a> Attempts<'a> {
         make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync),
     ) -> Result<LeaderAnswer, RequestError> {
         let cluster = &self.link.cluster;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF_MIN;
         loop {
             let failure = match cluster.encode_for_leader(request).await {
-                Ok((module, payload)) => {
+                Ok(Encoded { module, payload }) => {
                     if let Some(turn) = &mut self.turn {
                         turn.wait().await.map_err(RequestError::Refused)?;
                     }
-                    match self
-                        .attempt(|correlation| make_message(correlation, module, payload))
-                        .await
-                    {
-                        // The cluster refuses a command for another module, but a query names none.
-                        Ok(LeaderAnswer { index: index @ 1.., .. })
-                            if request.kind == PayloadKind::Query
-                                && !cluster.was_active(module, index) =>
-                        {
+                    let message = |correlation| make_message(correlation, module, payload);
+                    match self.attempt(message).await {
+                        Ok(answer) if self.is_from_wrong_module(request, module, &answer) => {
                             FailedAttempt::not_applied("the module has changed")
                         }
                         Ok(answer) => return Ok(answer),
@@ -107,22 +108,45 @@ impl<'a> Attempts<'a> {
                 Err(RequestError::NotNow(reason)) => FailedAttempt::not_applied(reason),
                 Err(refused) => return Err(refused),
             };
-            self.is_one_lost |= failure.may_be_applied;
-            self.turn.iter().for_each(|turn| turn.set_sent(false));
-            (self.is_sent, self.reason) = (false, failure.reason.into());
-            // Only after an attempt: the leader may have a majority that this node cannot reach.
-            if let Some(problem) = cluster.lost_majority() {
-                return Err(RequestError::NotNow(problem));
+            let delay = backoff.max(failure.retry_after);
+            self.note_failure(failure);
+            // Check this only after an attempt: the leader may have a majority that this node cannot reach.
+            if let Some(reason) = cluster.lost_majority() {
+                return Err(RequestError::NotNow(reason));
             }
             let leader = cluster.consensus.leadership().leader;
-            pause = tokio::select! {
+            backoff = tokio::select! {
                 biased;
-                () = cluster.driver.sleep(pause.max(failure.pause)) => (pause * 2).min(PAUSE_MAX),
-                () = cluster.other_leader_than(leader) => PAUSE_MIN,
+                () = cluster.driver.sleep(delay) => (backoff * 2).min(BACKOFF_MAX),
+                () = cluster.wait_for_new_leader(leader) => BACKOFF_MIN,
             };
         }
     }
 
+    /// Returns true if a query was answered by a different module from the one that it was encoded for. A command needs
+    /// no such check: it names its module, and the cluster refuses it if that one is not active.
+    fn is_from_wrong_module(
+        &self,
+        request: &RequestJson,
+        module: ModuleHash,
+        answer: &LeaderAnswer,
+    ) -> bool {
+        let has_run = answer.index > 0;
+        request.kind == PayloadKind::Query
+            && has_run
+            && !self.link.cluster.was_active(module, answer.index)
+    }
+
+    fn note_failure(&mut self, failure: FailedAttempt) {
+        self.has_lost_one |= failure.may_be_applied;
+        self.is_sent = false;
+        self.reason = failure.reason.into();
+        if let Some(turn) = &self.turn {
+            turn.set_sent(false);
+        }
+    }
+
+    /// Makes one attempt. It fails at once if a different node becomes the leader.
     async fn attempt(
         &mut self,
         message: impl FnOnce(u64) -> Frame,
@@ -132,36 +156,43 @@ impl<'a> Attempts<'a> {
         let answer = tokio::select! {
             biased;
             answer = self.ask(message) => answer?,
-            () = link.cluster.other_leader_than(leader) => {
-                let failure = FailedAttempt::not_applied("the leader changes");
+            () = link.cluster.wait_for_new_leader(leader) => {
+                let failure = FailedAttempt::not_applied(LEADER_CHANGING);
                 return Err(FailedAttempt { may_be_applied: self.is_sent, ..failure });
             }
         };
-        let retry = |reason: &str, pause_ms: u32| {
-            let pause = Duration::from_millis(pause_ms.into()).min(PAUSE_MAX);
-            Err(FailedAttempt { pause, ..FailedAttempt::not_applied(reason) })
+        self.fail_if_transient(&answer.outcome)?;
+        self.reason = BEHIND.into();
+        link.cluster.wait_until_applied(answer.index).await;
+        Ok(answer)
+    }
+
+    /// Fails if a repeat may soon get a better outcome.
+    fn fail_if_transient(&mut self, outcome: &Outcome) -> Result<(), FailedAttempt> {
+        let retry = |reason: &str, after_ms: u32| {
+            let retry_after = Duration::from_millis(after_ms.into()).min(BACKOFF_MAX);
+            Err(FailedAttempt { retry_after, ..FailedAttempt::not_applied(reason) })
         };
-        match answer.outcome {
-            Outcome::NotLeader { .. } => retry("the leader changes", 0),
+        match outcome {
+            Outcome::NotLeader { .. } => retry(LEADER_CHANGING, 0),
             Outcome::Overloaded { retry_after_ms } => {
-                retry("the leader is busy, or has no majority", retry_after_ms)
+                retry("the leader is busy, or has no majority", *retry_after_ms)
             }
             Outcome::Migrating => retry("a migration is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
-            Outcome::OutOfOrder { expected }
-                if self.early_repeats < EARLY_REPEATS_MAX
-                    && self.turn.as_ref().is_some_and(|turn| expected.0 < turn.position.number) =>
-            {
+            Outcome::OutOfOrder { expected } if self.may_repeat_early_command(expected.0) => {
                 self.early_repeats += 1;
                 retry("the command before this one has not been executed", 0)
             }
             Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),
-            _ => {
-                self.reason = BEHIND.into();
-                self.link.cluster.wait_until_applied(answer.index).await;
-                Ok(answer)
-            }
+            _ => Ok(()),
         }
+    }
+
+    /// Returns true if the cluster still expects a lower number than that of this command, and repeats are left.
+    fn may_repeat_early_command(&self, expected_number: u64) -> bool {
+        let Some(turn) = &self.turn else { return false };
+        expected_number < turn.position.number && self.early_repeats < EARLY_REPEATS_MAX
     }
 
     async fn ask(
@@ -170,7 +201,13 @@ impl<'a> Attempts<'a> {
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let connection =
             self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_applied)?;
-        (self.is_sent, self.reason) = (true, SILENT.into());
-        connection.ask(message, || self.turn.iter().for_each(|turn| turn.set_sent(true))).await
+        self.is_sent = true;
+        self.reason = SILENT.into();
+        let release_next_command = || {
+            if let Some(turn) = &self.turn {
+                turn.set_sent(true);
+            }
+        };
+        connection.ask(message, release_next_command).await
     }
 }

@@ -1,46 +1,58 @@
-//! `/v1/calls`: many commands and queries in one request.
+//! `/v1/calls`: a batch of commands and queries in one request. Generated clients send their calls this way.
 //!
-//! Each call runs as if it had a request of its own, with its own idempotency key, rights and limits. Results are
-//! sent as they come, so a slow call delays no other. Commands can have a number in a [sequence](crate::sequences).
+//! ```text
+//! request    [{"path":"/v1/call/add","key":"k1","body":5},{"path":"/v1/query/get"}]
+//! response   {"call":1,"status":200,"index":"41","body":7}
+//!            {"call":0,"status":200,"index":"42","body":12}
+//! ```
+//!
+//! Each element becomes a [`Call`], with its own idempotency key, rights and limits. Each result is one line of the
+//! response, and is sent as soon as it is ready, so a slow call delays no other. Commands that must take effect in
+//! order have a number in a [sequence](crate::sequences).
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::SemaphorePermit;
 
 use crate::api::Api;
-use crate::calls::{self, Answer, KEY_HEADER, SESSION_HEADER};
+use crate::calls::{Answer, Call, CallKind, CommandOptions};
+use crate::handler::STOP_TIME_MAX;
+use crate::idempotency_key::KEY_HEADER;
+use crate::limits::RequestPermits;
 use crate::problem::{EarlierSender, Problem};
-use crate::routes::{self, ApiRequest, Route, STOP_TIME_MAX, UNBUFFERED};
+use crate::routes::{ApiPath, ApiRequest, Route, UNBUFFERED};
 use crate::sender::Sender;
 use crate::sequences::{self, SequenceParams, Turn};
 use crate::server::REQUEST_TIME_MAX;
-use crate::users::Place;
+use crate::session_header::SESSION_HEADER;
 
+/// Calls in one batch.
 const CALLS_MAX: usize = 256;
-/// Gathered calls that a node runs at the same time. Connections limit all others.
+/// Batched calls that a node runs at the same time. Single calls need no such limit, because each takes a connection.
 pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
-/// Further calls in the request of a user wait. So all users together take at most half of the running ones.
+/// Running calls in the batch of a user or visitor. Further ones wait. So all users together take at most half of
+/// [`RUNNING_CALLS_MAX`].
 const USER_CALLS_AT_ONCE: usize = 4;
 
-/// The memory for the body of a request, and its place among those of its user, or of all visitors.
-pub(crate) type Reserved =
-    (Option<OwnedSemaphorePermit>, Option<Place>, Option<OwnedSemaphorePermit>);
-
-/// A call in the body of a request. Unknown fields are refused, because a later client may use a new field to ask
-/// for a guarantee.
+/// An element of the request's body. Unknown fields are refused, because a later client may use a new field to ask for
+/// a guarantee.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GatheredCall {
+struct BatchedCall {
+    /// The path that the call would have as a request of its own, with its parameters.
     path: String,
+    /// The idempotency key of a command.
     key: Option<String>,
+    /// The number of a command in the sequence of the request.
     number: Option<u64>,
+    /// The number of the command that must be executed before this one.
     after: Option<u64>,
     /// Not parsed, so that a repeat in another request has the same bytes.
     #[serde(default, deserialize_with = "keep_null")]
@@ -52,133 +64,204 @@ fn keep_null<'de, D: Deserializer<'de>>(body: D) -> Result<Option<Box<RawValue>>
     Deserialize::deserialize(body).map(Some)
 }
 
-impl GatheredCall {
-    fn is_command(&self) -> bool {
-        routes::metrics_label(&self.path) == "call"
+/// A call that waits to be started.
+struct QueuedCall {
+    /// The position in the batch, from 0. The line of the response repeats it.
+    position: usize,
+    call: BatchedCall,
+    turn: Option<Turn>,
+}
+
+/// The parts of a request that all its calls share.
+struct Batch {
+    api: Arc<Api>,
+    sender: Sender,
+    /// The header `Quorate-Session`.
+    session: Option<HeaderValue>,
+    earlier_sender: EarlierSender,
+    _permits: RequestPermits,
+}
+
+/// Starts the calls of a batch in their order, and returns a response that streams their results.
+pub(crate) async fn run(
+    api: &Arc<Api>,
+    request: &ApiRequest<'_>,
+    permits: RequestPermits,
+) -> Result<Response, Problem> {
+    let calls = queue_calls(api, request).await?;
+    let calls_at_once = if request.sender.is_client() { CALLS_MAX } else { USER_CALLS_AT_ONCE };
+    let batch = Arc::new(Batch {
+        api: Arc::clone(api),
+        sender: request.sender.clone(),
+        session: request.headers.get(SESSION_HEADER).cloned(),
+        earlier_sender: EarlierSender::of(request.headers),
+        _permits: permits,
+    });
+    let api = Arc::clone(api);
+    let time_is_up = async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await };
+    let lines = futures::stream::iter(calls)
+        .map(move |call| Arc::clone(&batch).run_to_line(call))
+        .buffer_unordered(calls_at_once)
+        .take_until(time_is_up);
+    // Lines that are ready together go out in one chunk.
+    let chunks =
+        lines.ready_chunks(CALLS_MAX).map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
+    // The head of the response waits for the first chunk, so that a lone call costs only one packet.
+    let (first, rest) = Box::pin(chunks).into_future().await;
+    let body = Body::from_stream(futures::stream::iter(first).chain(rest));
+    let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    Ok((content_type, UNBUFFERED, body).into_response())
+}
+
+/// Reads the calls of a request, and gives each numbered command its turn. An error refuses the whole batch.
+async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCall>, Problem> {
+    let body = quorate_protocol::text::without_byte_order_mark(request.body);
+    let calls: Vec<BatchedCall> = serde_json::from_slice(body)
+        .map_err(|error| Problem::invalid(format!("the body is not a list of calls: {error}")))?;
+    if calls.len() > CALLS_MAX {
+        return Err(Problem::too_large(format!("at most {CALLS_MAX} calls are allowed")));
+    }
+    if request.headers.contains_key(KEY_HEADER) {
+        return Err(Problem::invalid("each call needs its own `key`"));
+    }
+    let sequence = match request.params {
+        Some(params) => Some(SequenceParams::read(params, request.sender)?),
+        None => None,
+    };
+    if !api.has_sequences() && calls.iter().any(BatchedCall::may_be_numbered) {
+        sequences::learn_level(api).await?;
+    }
+    let mut queued = Vec::with_capacity(calls.len());
+    for (position, call) in calls.into_iter().enumerate() {
+        let turn = call.take_turn(api, sequence)?;
+        queued.push(QueuedCall { position, call, turn });
+    }
+    Ok(queued)
+}
+
+impl BatchedCall {
+    fn path_without_params(&self) -> &str {
+        self.path.split('?').next().unwrap_or_default()
     }
 
-    fn turn(&self, api: &Api, sequence: Option<SequenceParams>) -> Result<Option<Turn>, Problem> {
-        match (self.number, self.after, sequence) {
-            (None, None, _) => Ok(None),
-            (Some(number), after, Some(sequence)) if self.is_command() => {
-                Ok(Some(api.turns.join(sequence.position(number, after, self.key.is_some())?)))
+    fn params(&self) -> Option<&str> {
+        self.path.split_once('?').map(|(_, params)| params)
+    }
+
+    /// Returns true for the path `/v1/call`, and for those that begin with `/v1/call/`.
+    fn may_be_numbered(&self) -> bool {
+        Route::named_by(&self.path) == Some(Route::Call)
+    }
+
+    /// Returns the turn of a numbered command, and `None` for any other call.
+    fn take_turn(
+        &self,
+        api: &Api,
+        sequence: Option<SequenceParams>,
+    ) -> Result<Option<Turn>, Problem> {
+        if self.number.is_none() && self.after.is_none() {
+            return Ok(None);
+        }
+        match (self.number, sequence) {
+            (Some(number), Some(sequence)) if self.may_be_numbered() => {
+                let has_key = self.key.is_some();
+                let position = sequence.position(number, self.after, has_key)?;
+                Ok(Some(api.turns.join(position)))
             }
             _ => Err(Problem::invalid(
                 "`after` needs `number`, which needs a command and `?sequence`",
             )),
         }
     }
+
+    /// Returns the idempotency key. The rules of the header apply, so that both forms of a call accept the same keys.
+    fn key(&self) -> Result<Option<&str>, Problem> {
+        let Some(key) = &self.key else { return Ok(None) };
+        let key = key.trim();
+        if key.bytes().any(|byte| byte.is_ascii_control() && byte != b'\t') {
+            return Err(Problem::invalid("`key` contains a control character"));
+        }
+        Ok(Some(key))
+    }
+
+    fn to_call<'a>(&'a self, batch: &'a Batch, turn: Option<Turn>) -> Result<Call<'a>, Problem> {
+        let wrong_path = || Problem::invalid("`path` must be that of a command or a query");
+        let path = ApiPath::parse(self.path_without_params()).ok_or_else(wrong_path)?;
+        let kind = match path.route {
+            Route::Call => CallKind::Command(CommandOptions {
+                key: self.key()?,
+                session: batch.session.as_ref(),
+                turn,
+            }),
+            Route::Query => {
+                // A query ignores its key, but a malformed one is still refused.
+                self.key()?;
+                CallKind::Query { params: self.params() }
+            }
+            _ => return Err(wrong_path()),
+        };
+        let body = self.body.as_deref().map(RawValue::get).unwrap_or_default();
+        Ok(Call { sender: &batch.sender, name: path.decoded_name()?, body: body.as_bytes(), kind })
+    }
 }
 
-/// The parts of a request that all its calls share.
-struct Gathering {
-    api: Arc<Api>,
-    sender: Sender,
-    session: Option<HeaderValue>,
-    earlier_sender: EarlierSender,
-    _reserved: Reserved,
-}
-
-/// Starts the calls in their order.
-pub(crate) async fn run(
-    api: &Arc<Api>,
-    request: &ApiRequest<'_>,
-    reserved: Reserved,
-) -> Result<Response, Problem> {
-    let body = quorate_protocol::text::without_byte_order_mark(request.body);
-    let calls: Vec<GatheredCall> = serde_json::from_slice(body)
-        .map_err(|error| Problem::invalid(format!("the body is not a list of calls: {error}")))?;
-    if calls.len() > CALLS_MAX {
-        return Err(calls::too_large(format!("at most {CALLS_MAX} calls are allowed")));
-    }
-    if request.headers.contains_key(KEY_HEADER) {
-        return Err(Problem::invalid("each call needs its own `key`"));
-    }
-    let sequence = request.params.map(|it| SequenceParams::read(it, request.sender)).transpose()?;
-    if !api.has_sequences() && calls.iter().any(GatheredCall::is_command) {
-        sequences::learn_level(api).await?;
-    }
-    let turns: Vec<_> =
-        calls.iter().map(|call| call.turn(api, sequence)).collect::<Result<_, _>>()?;
-    let (api, sender) = (Arc::clone(api), request.sender.clone());
-    let session = request.headers.get(SESSION_HEADER).cloned();
-    let at_once = if sender.is_client() { CALLS_MAX } else { USER_CALLS_AT_ONCE };
-    let gathering = Arc::new(Gathering {
-        api: Arc::clone(&api),
-        sender,
-        session,
-        earlier_sender: EarlierSender::of(request.headers),
-        _reserved: reserved,
-    });
-    let lines = futures::stream::iter(calls.into_iter().zip(turns).enumerate())
-        .map(move |(position, (call, turn))| Arc::clone(&gathering).line(position, call, turn))
-        .buffer_unordered(at_once)
-        .take_until(async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await })
-        .ready_chunks(CALLS_MAX)
-        .map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
-    // The head waits for the first line, so that a lone call costs one packet.
-    let (first, rest) = Box::pin(lines).into_future().await;
-    let lines = futures::stream::iter(first).chain(rest);
-    let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
-    Ok((content_type, UNBUFFERED, Body::from_stream(lines)).into_response())
-}
-
-impl Gathering {
-    /// Runs a call, and returns its line of the response.
-    async fn line(
-        self: Arc<Self>,
-        position: usize,
-        call: GatheredCall,
-        turn: Option<Turn>,
-    ) -> String {
+impl Batch {
+    /// Runs a call, counts it in the metrics, and returns its line of the response.
+    async fn run_to_line(self: Arc<Self>, queued: QueuedCall) -> String {
+        let QueuedCall { position, call, turn } = queued;
         let began = self.api.driver.now();
-        let label = routes::metrics_label(call.path.split('?').next().unwrap_or_default());
-        let (status, index, json) = match self.answer(&call, turn).await {
-            Ok(Answer { index, json }) => (StatusCode::OK, format!(r#""index":"{index}","#), json),
+        let route = Route::named_by(call.path_without_params());
+        let (status, line) = match self.run_call(&call, turn).await {
+            Ok(answer) => (StatusCode::OK, answer_line(position, &answer)),
             Err(problem) => {
                 let mut problem = self.sender.visible(problem);
-                if label == "call" && (call.key.is_some() || call.number.is_some()) {
+                let may_be_repeat = call.key.is_some() || call.number.is_some();
+                if route == Some(Route::Call) && may_be_repeat {
                     problem = problem.after_earlier_attempts(self.earlier_sender);
                 }
-                let json = serde_json::to_string(&problem).expect("a problem has JSON");
-                (problem.status(), String::new(), json)
+                (problem.status(), problem_line(position, &problem))
             }
         };
-        routes::count_request(&self.api, label, status, began);
-        // Within strings, JSON has no line breaks.
-        let (status, json) = (status.as_u16(), json.replace(['\n', '\r'], " "));
-        format!("{{\"call\":{position},\"status\":{status},{index}\"body\":{json}}}\n")
+        self.api.count_request(route, status, began);
+        line
     }
 
-    async fn answer(&self, call: &GatheredCall, turn: Option<Turn>) -> Result<Answer, Problem> {
-        let Self { api, sender, session, .. } = self;
-        // The requests of visitors have a limit of their own.
-        let running = sender.visitors().is_none().then(|| api.gathered_calls.try_acquire());
-        let _running = running.transpose().map_err(|_| {
-            let detail = format!("this node runs {RUNNING_CALLS_MAX} gathered calls already");
-            api.refuse_at_limit("too-many-calls", "the node has too many calls", &detail)
-        })?;
-        let (path, params) = call.path.split_once('?').unzip();
-        let route = Route::of(path.unwrap_or(&call.path));
-        let Some((route @ (Route::Call | Route::Query), name)) = route else {
-            return Err(Problem::invalid("`path` must be that of a command or a query"));
-        };
-        let mut headers = HeaderMap::new();
-        if let Some(key) = &call.key {
-            let key = HeaderValue::try_from(key.trim()).map_err(Problem::invalid)?;
-            headers.insert(KEY_HEADER, key);
-        }
-        if let Some(session) = session {
-            headers.insert(SESSION_HEADER, session.clone());
-        }
-        let name = routes::decoded_name(name)?;
-        let body = call.body.as_deref().map_or("", RawValue::get).as_bytes();
-        let request =
-            &ApiRequest { sender, name: name.as_deref(), params, headers: &headers, body };
-        if route == Route::Call {
-            calls::call(api, request, turn).await
-        } else {
-            calls::query(api, request).await
-        }
+    async fn run_call(&self, call: &BatchedCall, turn: Option<Turn>) -> Result<Answer, Problem> {
+        let _permit = self.take_call_permit()?;
+        let call = call.to_call(self, turn)?;
+        call.run(&self.api).await
     }
+
+    /// Takes one of the node's [`RUNNING_CALLS_MAX`] permits. Visitors need none: they have a limit of their own.
+    fn take_call_permit(&self) -> Result<Option<SemaphorePermit<'_>>, Problem> {
+        if self.sender.visitors().is_some() {
+            return Ok(None);
+        }
+        let Ok(permit) = self.api.batched_calls.try_acquire() else {
+            let detail = format!("this node is already running {RUNNING_CALLS_MAX} batched calls");
+            return Err(self.api.refuse_at_limit(
+                "too-many-calls",
+                "the node has too many calls",
+                &detail,
+            ));
+        };
+        Ok(Some(permit))
+    }
+}
+
+fn answer_line(position: usize, answer: &Answer) -> String {
+    let index = answer.index;
+    let body = on_one_line(&answer.json);
+    format!("{{\"call\":{position},\"status\":200,\"index\":\"{index}\",\"body\":{body}}}\n")
+}
+
+fn problem_line(position: usize, problem: &Problem) -> String {
+    let status = problem.status().as_u16();
+    let body = on_one_line(&serde_json::to_string(problem).expect("a problem has JSON"));
+    format!("{{\"call\":{position},\"status\":{status},\"body\":{body}}}\n")
+}
+
+/// This changes no value: JSON escapes the line breaks within strings, so all others are only white space.
+fn on_one_line(json: &str) -> String {
+    json.replace(['\n', '\r'], " ")
 }

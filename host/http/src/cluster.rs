@@ -1,4 +1,7 @@
-//! The cluster, as the HTTP API of a node uses it.
+//! The parts of the node that the HTTP API uses, and the questions that it asks about the state of the cluster.
+//!
+//! The node may be a follower, and may lag behind. That matters for the active module, which converts between JSON and
+//! payloads: after a deployment, a lagging node would still encode for the old module.
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,7 +38,7 @@ pub struct Cluster {
     pub live_queries: LiveQueries,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
-    /// Has the node's verdict while it has lacked a majority for longer than an election takes.
+    /// Has an explanation while this node has been without a majority for longer than an election takes.
     pub lost_majority: watch::Receiver<Option<String>>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
@@ -71,17 +74,20 @@ impl Cluster {
         if self.consensus.leadership().is_leader {
             return self.consensus.read_index().await.is_ok();
         }
-        let heard = self.apply_status.index_with_leaders_module();
-        let heard = heard.filter(|(_, at)| self.driver.now() < *at + SILENCE_MAX);
-        let Some((index, _)) = heard else { return false };
+        let Some((index, heard_at)) = self.apply_status.index_with_leaders_module() else {
+            return false;
+        };
+        if self.driver.now() >= heard_at + SILENCE_MAX {
+            return false;
+        }
         self.wait_until_applied(index).await;
         true
     }
 
-    /// Waits until this node knows a leader, and that is not `leader`. Cancel-safe.
-    pub(crate) async fn other_leader_than(&self, leader: Option<NodeId>) {
+    /// Waits until this node knows a leader that is different from `old_leader`. Cancel-safe.
+    pub(crate) async fn wait_for_new_leader(&self, old_leader: Option<NodeId>) {
         let mut leadership = self.consensus.watch_leadership();
-        let changed = leadership.wait_for(|now| now.leader.is_some() && now.leader != leader);
+        let changed = leadership.wait_for(|now| now.leader.is_some() && now.leader != old_leader);
         // An error means that the node stops.
         if changed.await.is_err() {
             std::future::pending().await

@@ -3,6 +3,9 @@
 //! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
 //! the client protocol. So it does not matter which node a program uses.
 //!
+//! A request passes through `server.rs` (connections), `handler.rs` (checks) and `routes.rs` (paths). Commands and
+//! queries then become a `Call` (`calls.rs`), which `attempts.rs` sends to the leader over `link.rs`.
+//!
 //! [`server`] and [`cors`] also serve the admin API, and backups and the CLI use [`outbound`].
 //!
 //! This crate is internal: its API may change in any release.
@@ -10,13 +13,19 @@
 mod api;
 mod attempts;
 mod batch;
+mod body;
 mod calls;
 mod cluster;
 pub mod cors;
+mod credentials;
+mod handler;
+mod idempotency_key;
 mod limits;
 mod link;
+mod listener;
 mod live;
 pub mod outbound;
+mod outcomes;
 mod payloads;
 mod place;
 mod problem;
@@ -25,10 +34,13 @@ mod schema;
 mod sender;
 mod sequences;
 pub mod server;
+mod session_header;
+mod single_call;
 mod streams;
 pub mod users;
 mod visitors;
 
-pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients, SimulatedApi, serve};
+pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients};
 pub use cluster::{Cluster, ClusterKey};
 pub use limits::ApiLimits;
+pub use listener::{SimulatedApi, serve};

@@ -1,7 +1,13 @@
-//! Limits of the API. Streams never take the places of calls.
+//! The limits for the connections of the API, and the permits that count against limits.
+//!
+//! Streams are long-lived, and could use up all connections. So some connections are reserved for calls, which are the
+//! short requests. Visitors have connections of their own.
 
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_gateway::channels::CHANNELS_MAX;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::users::UserPermit;
 
 /// No limit shrinks below this for lack of file descriptors.
 const CONNECTIONS_MIN: usize = 8;
@@ -9,15 +15,17 @@ const CONNECTIONS_MIN: usize = 8;
 /// Numbers of connections. Each one needs a file descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiLimits {
+    /// Streams of clients and users, with a session or with live queries.
     pub streams: usize,
-    /// Connections that streams cannot take. Calls may also use the free places of streams.
+    /// Connections that streams cannot take. Calls may also use those that streams leave free.
     pub calls: usize,
     /// Connections to other nodes for the sessions of streams.
     pub to_nodes: usize,
-    /// Connections beyond the limit that get the status 503 at one time.
+    /// Connections beyond the limit that may be open at one time, only to get the status 503.
     pub surplus: usize,
-    /// Further connections for the live streams of visitors, and for their running requests.
+    /// Further connections for the live streams of visitors.
     pub visitor_streams: usize,
+    /// Further connections for the running requests of visitors.
     pub visitor_calls: usize,
 }
 
@@ -49,14 +57,45 @@ impl ApiLimits {
         if self.descriptors() <= descriptors {
             return self;
         }
-        let share = |limit: usize| (limit * descriptors / self.descriptors()).max(CONNECTIONS_MIN);
-        let calls = share(self.calls).max(descriptors / 6).min(self.calls);
-        let (to_nodes, surplus) = (share(self.to_nodes), share(self.surplus));
-        let [visitor_streams, visitor_calls] =
-            [self.visitor_streams, self.visitor_calls].map(|limit| share(limit).min(limit));
+        let scaled = |limit: usize| (limit * descriptors / self.descriptors()).max(CONNECTIONS_MIN);
+        let calls = scaled(self.calls).max(descriptors / 6).min(self.calls);
+        let to_nodes = scaled(self.to_nodes);
+        let surplus = scaled(self.surplus);
+        // These are 0 on a node without visitors, and must not grow to the minimum.
+        let visitor_streams = scaled(self.visitor_streams).min(self.visitor_streams);
+        let visitor_calls = scaled(self.visitor_calls).min(self.visitor_calls);
         let others = calls + to_nodes + surplus + visitor_streams + visitor_calls;
         let streams = descriptors.saturating_sub(others).min(self.streams);
         Self { streams, calls, to_nodes, surplus, visitor_streams, visitor_calls }
+    }
+}
+
+/// A request counts as running until this is dropped.
+#[derive(Debug)]
+pub(crate) struct RequestPermits {
+    /// One permit for each byte of the body. `None` for an empty body.
+    pub(crate) body_memory: Option<OwnedSemaphorePermit>,
+    pub(crate) _of_sender: SenderPermit,
+}
+
+/// Counts a request among those of its user, or of all visitors.
+#[derive(Debug)]
+pub(crate) enum SenderPermit {
+    Client,
+    User { _permit: UserPermit },
+    Visitor { _permit: OwnedSemaphorePermit },
+}
+
+/// A stream counts against its limit, and in the gauge of open streams, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct StreamPermit {
+    _permit: OwnedSemaphorePermit,
+    _counted: Counted,
+}
+
+impl StreamPermit {
+    pub(crate) fn new(permit: OwnedSemaphorePermit, open_streams: &Gauge) -> Self {
+        Self { _permit: permit, _counted: Counted::new(open_streams) }
     }
 }
 

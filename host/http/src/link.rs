@@ -1,7 +1,11 @@
 //! The link from the HTTP API to the leader's gateway. It opens all connections, which speak the session protocol.
 //!
-//! The commands and queries of a client share one connection ([`calls`]): in memory if this node leads, and
-//! otherwise a socket. The session of a stream needs a connection of its own, and gets a channel ([`carriers`]).
+//! There are two kinds:
+//!
+//! - All commands and queries of one client share a connection ([`calls`]). It is in memory if this node leads, and
+//!   otherwise a socket.
+//! - The session of each stream needs a connection of its own. There may be thousands, so these are channels within a
+//!   few sockets ([`carriers`]).
 
 mod calls;
 mod carriers;
@@ -15,6 +19,7 @@ use parking_lot::Mutex;
 use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
 use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
+use quorate_gateway::local_connections::LocalConnection;
 use quorate_gateway::negotiation::offer_revision;
 use quorate_raft::types::NodeId;
 use tokio::time::timeout;
@@ -28,6 +33,7 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 /// A node that does not answer for so long may be dead.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 pub(crate) const NO_LEADER: &str = "the cluster has no leader";
+pub(crate) const LEADER_CHANGING: &str = "the leader is changing";
 
 type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 
@@ -35,6 +41,7 @@ type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 pub(crate) struct LeaderLink {
     pub(crate) cluster: Cluster,
     carriers: Arc<Carriers>,
+    /// The connection for the commands and queries of each client.
     calls: Mutex<BTreeMap<ActingFor, Arc<CallConnection>>>,
     /// Keeps the requests that wait for a new leader from opening a connection each.
     connecting: tokio::sync::Mutex<()>,
@@ -43,15 +50,20 @@ pub(crate) struct LeaderLink {
 impl LeaderLink {
     /// The channels use at most `sockets_max` sockets.
     pub(crate) fn new(cluster: &Cluster, sockets_max: usize) -> Arc<Self> {
-        let (for_sockets, for_leader) = (cluster.clone(), cluster.clone());
+        let for_sockets = cluster.clone();
+        let for_leader = cluster.clone();
         let carriers = Carriers::new(
             Box::new(move |endpoint| open_socket(&for_sockets, endpoint)),
             Box::new(move || for_leader.leader()),
             cluster.driver.clone(),
             sockets_max,
         );
-        let (calls, connecting) = Default::default();
-        Arc::new(Self { cluster: cluster.clone(), carriers, calls, connecting })
+        Arc::new(Self {
+            cluster: cluster.clone(),
+            carriers,
+            calls: Mutex::default(),
+            connecting: tokio::sync::Mutex::new(()),
+        })
     }
 
     /// Returns the transport for a session of `client`.
@@ -82,19 +94,21 @@ impl LeaderLink {
         client: &ActingFor,
     ) -> Result<Arc<CallConnection>, String> {
         let _connecting = self.connecting.lock().await;
+        // Another request may have connected while this one waited for the lock.
         if let Some(connection) = self.find_for_calls(leader, client) {
             return Ok(connection);
         }
         let leadership = self.cluster.consensus.leadership();
         if leadership.leader != Some(leader) {
-            return Err("the leader changes".to_owned());
+            return Err(LEADER_CHANGING.to_owned());
         }
         let endpoint = self.cluster.consensus.client_address(leader).ok_or(NO_LEADER)?;
         let connection = match &self.cluster.local_connections {
             Some(local) if leadership.is_leader => {
-                let (outgoing, incoming) =
-                    local.connect(self.cluster.key.is_some().then(Caller::node));
-                NodeConnection { outgoing, incoming }
+                // Appear to the gateway as a socket of this node would: with the key of a node, or with none.
+                let caller = if self.cluster.key.is_some() { Some(Caller::node()) } else { None };
+                let LocalConnection { requests, responses } = local.connect(caller);
+                NodeConnection { outgoing: requests, incoming: responses }
             }
             _ => open_socket(&self.cluster, endpoint).await.map_err(|error| error.to_string())?,
         };
@@ -102,6 +116,7 @@ impl LeaderLink {
         connection.outgoing.send(offer_revision()).await.map_err(|_| calls::ENDED)?;
         let connection = CallConnection::start(leader, connection, &self.cluster.driver);
         let mut calls = self.calls.lock();
+        // Forget the connections that have ended, or that lead to an earlier leader.
         calls.retain(|_, other| other.reaches(leader));
         calls.insert(client.clone(), Arc::clone(&connection));
         Ok(connection)
@@ -121,10 +136,13 @@ impl LeaderLink {
 
 /// Connects to the client port of a node, with the key of the cluster if there is one.
 fn open_socket(cluster: &Cluster, endpoint: String) -> Connecting {
-    match (&cluster.transport, cluster.key.as_ref().and_then(|key| key())) {
-        (Some(simulated), _) => simulated.connect(endpoint),
-        (None, Some(key)) => CurveTransport::new(key.public_key(), key).connect(endpoint),
-        (None, None) => PlainTransport.connect(endpoint),
+    if let Some(simulated) = &cluster.transport {
+        return simulated.connect(endpoint);
+    }
+    match cluster.key.as_ref().and_then(|current_key| current_key()) {
+        // All nodes have the same key, so it is also the key of the server.
+        Some(key) => CurveTransport::new(key.public_key(), key).connect(endpoint),
+        None => PlainTransport.connect(endpoint),
     }
 }
 

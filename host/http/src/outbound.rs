@@ -1,4 +1,5 @@
-//! The HTTP client of nodes, backups and the CLI: HTTP/1.1, and no redirects. Callers limit the time.
+//! The HTTP client of nodes, backups and the CLI. It is minimal: HTTP/1.1, one request for each connection, and no
+//! redirects. It has no timeouts, so callers must limit the time.
 
 use std::error::Error;
 use std::path::Path;
@@ -20,7 +21,8 @@ use crate::server::ByteStream;
 
 pub type AnyError = Box<dyn Error + Send + Sync>;
 
-/// Connects to servers outside of the cluster. The certificates of nodes have their own authority.
+/// Connects to servers outside the cluster, such as a login provider or S3. It cannot connect to a node with TLS,
+/// because the certificates of nodes come from the cluster's own authority.
 #[derive(Debug, Clone)]
 pub struct Connector(Arc<ClientConfig>);
 
@@ -35,7 +37,10 @@ impl Connector {
         let mut authorities = RootCertStore::empty();
         let found = rustls_native_certs::load_certs_from_paths(Some(file), None);
         authorities.add_parsable_certificates(found.certs);
-        (!authorities.is_empty()).then(|| Self::with_system_authorities_and(authorities))
+        if authorities.is_empty() {
+            return None;
+        }
+        Some(Self::with_system_authorities_and(authorities))
     }
 
     fn with_system_authorities_and(mut authorities: RootCertStore) -> Self {
@@ -56,7 +61,8 @@ impl Connector {
     /// If the server cannot be reached, or its certificate is not trusted.
     pub async fn connect(&self, url: &Uri) -> Result<Box<dyn ByteStream>, AnyError> {
         let is_plain = url.scheme_str() == Some("http");
-        let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
+        let default_port = if is_plain { 80 } else { 443 };
+        let port = url.port_u16().unwrap_or(default_port);
         let stream = connect_tcp(&format!("{}:{port}", url.host().unwrap_or_default())).await?;
         stream.set_nodelay(true)?;
         if is_plain {
@@ -75,7 +81,8 @@ impl Connector {
         stream: impl ByteStream + 'static,
     ) -> Result<Box<dyn ByteStream>, AnyError> {
         let name = ServerName::try_from(host(url).to_owned())?;
-        Ok(Box::new(TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await?))
+        let connector = TlsConnector::from(Arc::clone(&self.0));
+        Ok(Box::new(connector.connect(name, stream).await?))
     }
 }
 
@@ -106,21 +113,37 @@ pub async fn exchange_with<T, F: Future<Output = Result<T, AnyError>>>(
     request: Request<Bytes>,
     read: impl FnOnce(Response<Incoming>) -> F,
 ) -> Result<T, AnyError> {
-    let (url, mut request) = (request.uri().clone(), request.map(Full::new));
+    let request = move_host_to_header(request)?.map(Full::new);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut response = pin!(async { read(sender.send_request(request).await?).await });
+    // The request makes progress only while the connection is polled.
+    let ended = tokio::select! {
+        response = &mut response => return response,
+        ended = connection => ended,
+    };
+    // The connection has ended, but the whole response may have arrived before that.
+    match (response.await, ended) {
+        // If both have failed, the connection knows the cause.
+        (Err(_), Err(cause)) => Err(AnyError::from(cause)),
+        (response, _) => response,
+    }
+}
+
+/// Rewrites a request with a whole URL as HTTP/1.1 expects it: the host in the header `Host`, and the rest as the
+/// target.
+fn move_host_to_header(mut request: Request<Bytes>) -> Result<Request<Bytes>, AnyError> {
+    let url = request.uri().clone();
     if let Some(authority) = url.authority() {
         request.headers_mut().insert(HOST, authority.as_str().parse()?);
     }
     // Unlike `path_and_query`, `path` adds the slash that `http://host?query` lacks.
-    let query = url.query().map_or_else(String::new, |query| format!("?{query}"));
-    *request.uri_mut() = format!("{}{query}", url.path()).parse()?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut response = pin!(async { read(sender.send_request(request).await?).await });
-    // The request makes progress only while the connection is polled. If both fail, the connection knows the cause.
-    tokio::select! {
-        response = &mut response => response,
-        ended = connection => response.await.map_err(|error| ended.err().map_or(error, AnyError::from)),
-    }
+    let target = match url.query() {
+        Some(query) => format!("{}?{query}", url.path()),
+        None => url.path().to_owned(),
+    };
+    *request.uri_mut() = target.parse()?;
+    Ok(request)
 }
 
 /// Receives the body of a response.

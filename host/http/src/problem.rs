@@ -1,5 +1,10 @@
-//! Errors of the API: `application/problem+json` (RFC 9457), with a field that tells if the command was
-//! applied.
+//! Errors of the API: `application/problem+json` (RFC 9457), with the field `applied`, which tells if the command has
+//! taken effect.
+//!
+//! `applied` is about the command, and not only about this request. A request may be the repeat of an earlier one whose
+//! response was lost. So even if this request had no effect, `applied` may have to be `unknown`.
+//!
+//! Generated clients decide by the slug in `type`, so a released slug never changes.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -24,7 +29,7 @@ pub(crate) enum Applied {
     Unknown,
 }
 
-/// Sender of an earlier attempt whose outcome is unknown.
+/// The party that may have sent the same command before, with an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EarlierSender {
     /// The client, in another request.
@@ -38,6 +43,7 @@ pub(crate) enum EarlierSender {
 impl EarlierSender {
     /// Returns the sender that may have repeated a request with these headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
+        // Browsers add the first of these headers, and proxies add the others.
         let traces = ["origin", "via", "forwarded", "x-forwarded-for"];
         let is_indirect = traces.into_iter().any(|name| headers.contains_key(name));
         if is_indirect { Self::Intermediary } else { Self::Client }
@@ -107,6 +113,8 @@ impl Problem {
         }
     }
 
+    /// Keep this slug and `too-large`: by them, the live queries of generated clients since release 0.1.3 recognise a
+    /// refusal that a single query may have caused.
     pub(crate) fn invalid(detail: impl Display) -> Self {
         let title = "the request is not valid";
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", title, detail)
@@ -121,6 +129,29 @@ impl Problem {
         Self::new(StatusCode::FORBIDDEN, "forbidden", "the user may not do this", detail)
     }
 
+    pub(crate) fn closed_to_users() -> Self {
+        Self::forbidden("the module is not open to users")
+    }
+
+    /// Like [`Problem::forbidden`], but for a client.
+    pub(crate) fn not_allowed(detail: &str) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "not-allowed", "the client may not do this", detail)
+    }
+
+    pub(crate) fn too_large(detail: String) -> Self {
+        let title = "the command or query is too large";
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", title, detail)
+    }
+
+    pub(crate) fn unavailable(reason: &str) -> Self {
+        let title = "the cluster cannot do this now";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", title, reason)
+    }
+
+    pub(crate) fn session_ended(detail: &str) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "session-ended", "there is no such session", detail)
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
@@ -129,7 +160,8 @@ impl Problem {
         &self.kind[TYPE_PREFIX.len()..]
     }
 
-    /// Replaces a detail that may name addresses, files, traps or stored data. Users get such problems.
+    /// Replaces a detail that may name addresses, files, traps or stored data. Users and visitors get only
+    /// problems that have passed through here.
     pub(crate) fn without_internals(self) -> Self {
         let detail = match self.status {
             _ if self.code.is_some_and(|code| DATA_ERRORS.contains(&code)) => {
@@ -149,7 +181,9 @@ impl Problem {
 
     /// Adds the code of a module's error, and its name and fields if the payload has them.
     pub(crate) fn module_error(self, code: u32, payload: &str) -> Self {
-        let named = payload.starts_with('{').then(|| serde_json::from_str(payload).ok()).flatten();
+        // Only an object counts. serde would also read a list as a `NamedError`.
+        let named =
+            if payload.starts_with('{') { serde_json::from_str(payload).ok() } else { None };
         Self { code: Some(code), named, ..self }
     }
 
@@ -161,15 +195,16 @@ impl Problem {
         Self { covers_all_attempts: true, ..self }
     }
 
-    /// Returns the problem of a command that may have been sent before with the same idempotency key, by
-    /// the client or by this node. Only the cluster can tell that no attempt was applied.
+    /// Corrects `applied` for a command that `sender` may have sent before with the same idempotency key. Only the
+    /// cluster can tell that no attempt was applied, so `no` becomes `unknown` unless the cluster has said so.
     pub(crate) fn after_earlier_attempts(self, sender: EarlierSender) -> Self {
         if self.applied != Applied::No || self.covers_all_attempts {
             return self;
         }
+        // Did the request have no effect, as the client sees it? That includes repeats which the client cannot see.
         let had_no_effect = match sender {
             EarlierSender::Client => true,
-            EarlierSender::Intermediary => !self.is_passing(),
+            EarlierSender::Intermediary => !self.is_transient(),
             EarlierSender::Node => false,
         };
         let attempt = if had_no_effect { Some("not-applied") } else { None };
@@ -177,7 +212,7 @@ impl Problem {
     }
 
     /// Returns true if another node, or this one a moment ago, may have accepted the same request.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         let statuses =
             [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
         statuses.contains(&self.status)
@@ -188,7 +223,7 @@ impl Problem {
     }
 }
 
-/// The response has the problem as an extension, too.
+/// The response also carries the problem as an extension, so that the handler can still correct `applied`.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = self.status;

@@ -1,29 +1,35 @@
-//! The sender of a request: a client with a key of the cluster, a user with a token of the provider, or a visitor.
+//! The sender of a request, and what it may do. There are three kinds:
+//!
+//! - A *client* is a program of the operator. It has the rights that the cluster's list of clients gives it.
+//! - A *user* is a person with a token of the login provider. The module decides what a user may do.
+//! - A *visitor* is a person who has not signed in, and can send only public queries.
 
 use std::sync::Arc;
 
 use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::module_queries::Asker;
+use quorate_protocol::v2::SessionClaim;
 
-use crate::api::ApiClient;
+use crate::cluster::Cluster;
 use crate::problem::Problem;
 use crate::users::User;
 use crate::visitors::{self, Visitors};
 
-/// All users share so many connections to the leader.
+/// The number of connections to the leader that all users share.
 const USER_CONNECTIONS: usize = 4;
 
 #[derive(Clone)]
 pub(crate) enum Sender {
     Client(ApiClient),
     User(User),
+    /// Visitors are anonymous, so this has only the budget that all of them share.
     Visitor(Arc<Visitors>),
 }
 
 impl Sender {
     /// Fails for a user or visitor.
-    pub(crate) fn client(&self) -> Result<&ApiClient, Problem> {
+    pub(crate) fn require_client(&self) -> Result<&ApiClient, Problem> {
         match self {
             Self::Client(client) => Ok(client),
             Self::User(_) => Err(Problem::forbidden(
@@ -63,6 +69,7 @@ impl Sender {
         }
     }
 
+    /// Returns the sender as a query of the module sees it.
     pub(crate) fn asker(&self) -> Asker {
         match self {
             Self::Client(client) => Asker::Client(client.name().map(str::to_owned)),
@@ -71,16 +78,18 @@ impl Sender {
         }
     }
 
-    /// Returns the owner of the sender's connection to the leader.
-    pub(crate) fn connection(&self) -> ActingFor {
+    /// Returns the name under which this node talks to the leader for this sender. Each name has its own connection.
+    pub(crate) fn acting_for(&self) -> ActingFor {
         match self {
             Self::Client(client) => client.acting_for(),
             Self::User(user) => {
-                let number = user.id.bytes().map(usize::from).sum::<usize>() % USER_CONNECTIONS;
+                // A user always gets the same connection.
+                let hash: usize = user.id.bytes().map(usize::from).sum();
+                let number = hash % USER_CONNECTIONS;
                 // No client has a dot in its name.
                 ActingFor { name: format!("quorate.users-{number}"), key: None }
             }
-            Self::Visitor(_) => unreachable!("nothing of a visitor goes to the leader"),
+            Self::Visitor(_) => unreachable!("the queries of visitors never go to the leader"),
         }
     }
 
@@ -89,6 +98,56 @@ impl Sender {
         match self {
             Self::Client(_) => problem,
             Self::User(_) | Self::Visitor(_) => problem.without_internals(),
+        }
+    }
+}
+
+/// The client that has sent a request.
+#[derive(Clone)]
+pub(crate) struct ApiClient {
+    /// `None` for a client without a name, which has all rights.
+    pub(crate) caller: Option<Caller>,
+    /// Kept so that a stream can look its client up again.
+    pub(crate) token: Option<String>,
+}
+
+impl ApiClient {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.caller.as_ref().map(|caller| caller.name.as_str())
+    }
+
+    pub(crate) fn acting_for(&self) -> ActingFor {
+        match &self.caller {
+            Some(caller) => ActingFor { name: caller.name.clone(), key: caller.key },
+            None => ActingFor::default(),
+        }
+    }
+
+    /// Fails if the client may not create a session with `capabilities`, or continue that of `claim`. The
+    /// leader cannot check this, because it sees the key of this node.
+    pub(crate) fn require_session(
+        &self,
+        cluster: &Cluster,
+        claim: Option<SessionClaim>,
+        capabilities: &[(&str, &str)],
+    ) -> Result<(), Problem> {
+        let Some(caller) = &self.caller else { return Ok(()) };
+        let checked = match claim {
+            Some(claim) => caller
+                .check_existing_session(&*cluster.state.view(), claim.session)
+                .map_err(|fault| Problem::unavailable(&fault.to_string()))?,
+            None => caller.check_session(capabilities.iter().map(|(name, _)| *name)),
+        };
+        checked.map_err(|reason| Problem::not_allowed(&reason))
+    }
+
+    /// Fails if the client lacks a right.
+    pub(crate) fn require(&self, right: fn(&Caller) -> bool) -> Result<(), Problem> {
+        match &self.caller {
+            Some(caller) if !right(caller) => {
+                Err(Problem::not_allowed(&format!("{} has no right to do this", caller.name)))
+            }
+            _ => Ok(()),
         }
     }
 }

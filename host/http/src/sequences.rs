@@ -1,5 +1,12 @@
-//! Numbered commands. `core` refuses one that comes before its turn, so this node passes them to the leader in order.
-//! The order of sending only saves repeats: the order of the effects never depends on it.
+//! Numbered commands, which take effect in the order in which a client has issued them.
+//!
+//! A generated client has a *sequence* with a random id, and gives each command a number in it. A command can name the
+//! number that must be executed before it, in `after`. `core` enforces this, and refuses a command that comes too
+//! early.
+//!
+//! The calls of a batch run concurrently, so they could overtake each other on their way to the leader. To prevent
+//! that, each numbered command has a [`Turn`]: it waits until the command before it has been sent. This only saves
+//! refusals and repeats. The order of the effects never depends on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,56 +20,68 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::api::Api;
-use crate::calls::unavailable;
 use crate::problem::{Applied, Problem};
 use crate::sender::Sender;
 
-/// Tells a client that the cluster takes numbered commands.
+/// Tells a client that the cluster supports numbered commands.
 pub(crate) const OFFER_HEADER: HeaderName = HeaderName::from_static("quorate-sequences");
 
-/// Time in which a node must learn if its cluster takes numbered commands.
+/// Time in which a node must learn if its cluster supports numbered commands.
 const LEARN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Waits until this node knows the level of its cluster. Fails if it starts, has no data, or is cut off.
+/// Waits until this node knows the feature level of its cluster. Fails if the node is starting, has no data, or is cut
+/// off.
 ///
-/// A success without [`OFFER_HEADER`] makes a client stop numbering its commands, which ends their order.
+/// A node must not guess. After a success without [`OFFER_HEADER`], a client stops numbering its commands, and their
+/// order is no longer guaranteed.
 pub(crate) async fn learn_level(api: &Api) -> Result<(), Problem> {
     let cluster = &api.started()?.cluster;
     match timeout(LEARN_TIME_MAX, cluster.catch_up()).await {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => {
-            Err(unavailable("this node does not have the data of its cluster yet"))
+            Err(Problem::unavailable("this node does not have the data of its cluster yet"))
         }
     }
 }
 
-/// The parameters `sequence` and `pending` of a request.
+type SequenceId = [u8; 16];
+
+/// The parameters of a batch with numbered commands: `?sequence=ID&pending=NUMBER`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SequenceParams {
-    id: [u8; 16],
+    id: SequenceId,
+    /// The lowest number whose response the client still waits for.
     lowest_pending: u64,
 }
 
 impl SequenceParams {
     pub(crate) fn read(params: &str, sender: &Sender) -> Result<Self, Problem> {
-        let parse = || {
-            let (first, second) = params.split_once('&')?;
-            let value = |name| first.strip_prefix(name).or_else(|| second.strip_prefix(name));
-            let (id, pending) = (value("sequence=")?, value("pending=")?);
-            Some((hex::decode(id).ok()?.try_into().ok()?, pending.parse().ok()?))
-        };
-        let (id, lowest_pending) = parse().ok_or_else(|| {
+        let Some(mut sequence) = Self::parse(params) else {
             let expected =
                 "`sequence` with 32 hexadecimal digits, together with the number `pending`";
-            Problem::invalid(format!(
+            return Err(Problem::invalid(format!(
                 "this path takes only {expected}; each query needs its own `?stale`"
-            ))
-        })?;
-        // The leader does the same with the name of a client.
-        let id = sender.user().map_or(id, |user| user::idempotency_key(id, &user.id));
-        Ok(Self { id, lowest_pending })
+            )));
+        };
+        // Mix in the id of a user, so that nobody can disturb the sequence of somebody else. For a client, the leader
+        // does the same with its name.
+        if let Some(user) = sender.user() {
+            sequence.id = user::idempotency_key(sequence.id, &user.id);
+        }
+        Ok(sequence)
     }
 
+    /// Accepts the two parameters in either order.
+    fn parse(params: &str) -> Option<Self> {
+        let (first, second) = params.split_once('&')?;
+        let value_after =
+            |prefix: &str| first.strip_prefix(prefix).or_else(|| second.strip_prefix(prefix));
+        let id = hex::decode(value_after("sequence=")?).ok()?.try_into().ok()?;
+        let lowest_pending = value_after("pending=")?.parse().ok()?;
+        Some(Self { id, lowest_pending })
+    }
+
+    /// Returns the position of one command in this sequence. `has_key` is true if it also has an idempotency key.
     pub(crate) fn position(
         self,
         number: u64,
@@ -70,7 +89,7 @@ impl SequenceParams {
         has_key: bool,
     ) -> Result<SequencePosition, Problem> {
         let Self { id: sequence, lowest_pending } = self;
-        if after.unwrap_or(0) >= number || lowest_pending > number {
+        if number <= after.unwrap_or(0) || number < lowest_pending {
             return Err(Problem::invalid(
                 "`number` must be above 0 and `after`, and not below `pending`",
             ));
@@ -79,18 +98,28 @@ impl SequenceParams {
     }
 }
 
-/// The ordered command of each sequence that has arrived last, while it runs: its number, and if it is sent.
+/// Links each ordered command, which is one with `after`, to the command before it.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<[u8; 16], (u64, IsSent)>>);
+pub(crate) struct Turns {
+    /// For each sequence, the ordered command that has arrived last. It is removed when it ends.
+    newest: Mutex<BTreeMap<SequenceId, RunningCommand>>,
+}
 
-type IsSent = watch::Receiver<bool>;
+#[derive(Debug)]
+struct RunningCommand {
+    number: u64,
+    is_sent: watch::Receiver<bool>,
+}
 
-/// The place of a command among those that this node passes to the leader.
+/// Makes a command wait for the one before it, and lets the next command wait for this one.
+///
+/// A command begins as not sent. It counts as sent once an attempt is on its way to the leader. If that attempt
+/// fails, the command counts as not sent until its next attempt.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) position: SequencePosition,
-    /// Tells if the command before this one is sent. `None` if this node does not run that command.
-    before: Option<IsSent>,
+    /// `None` if this node is not running the previous command. There is nothing to wait for then.
+    is_previous_sent: Option<watch::Receiver<bool>>,
     is_sent: watch::Sender<bool>,
     turns: Arc<Turns>,
 }
@@ -98,21 +127,27 @@ pub(crate) struct Turn {
 impl Turns {
     /// Call this in the order in which the commands arrive.
     pub(crate) fn join(self: &Arc<Self>, position: SequencePosition) -> Turn {
-        let (is_sent, receiver) = watch::channel(false);
-        let before = position.after.and_then(|after| {
-            let (number, before) =
-                self.0.lock().insert(position.sequence, (position.number, receiver))?;
-            (number == after).then_some(before)
-        });
-        Turn { position, before, is_sent, turns: Arc::clone(self) }
+        let (is_sent, watching) = watch::channel(false);
+        let mut is_previous_sent = None;
+        if let Some(after) = position.after {
+            let command = RunningCommand { number: position.number, is_sent: watching };
+            let replaced = self.newest.lock().insert(position.sequence, command);
+            if let Some(previous) = replaced
+                && previous.number == after
+            {
+                is_previous_sent = Some(previous.is_sent);
+            }
+        }
+        Turn { position, is_previous_sent, is_sent, turns: Arc::clone(self) }
     }
 }
 
 impl Turn {
-    /// Waits until the command before this one is on its way. Fails if that command has ended instead. Cancel-safe.
+    /// Waits until the previous command is on its way. Fails if that command has ended without being sent. Cancel-safe.
     pub(crate) async fn wait(&mut self) -> Result<(), Problem> {
-        let Some(before) = &mut self.before else { return Ok(()) };
-        before.wait_for(|is_sent| *is_sent).await.map(drop).map_err(|_| out_of_order())
+        let Some(is_previous_sent) = &mut self.is_previous_sent else { return Ok(()) };
+        let was_sent = is_previous_sent.wait_for(|is_sent| *is_sent).await.is_ok();
+        if was_sent { Ok(()) } else { Err(out_of_order()) }
     }
 
     pub(crate) fn set_sent(&self, is_sent: bool) {
@@ -123,8 +158,8 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         let SequencePosition { sequence, number, .. } = self.position;
-        let mut newest = self.turns.0.lock();
-        if newest.get(&sequence).is_some_and(|(newest, _)| *newest == number) {
+        let mut newest = self.turns.newest.lock();
+        if newest.get(&sequence).is_some_and(|command| command.number == number) {
             newest.remove(&sequence);
         }
     }
@@ -132,8 +167,7 @@ impl Drop for Turn {
 
 pub(crate) fn out_of_order() -> Problem {
     let title = "it is not the turn of this command";
-    let detail =
-        "the command in `after` was not executed, or a later command has given this one up";
+    let detail = "the command in `after` was not executed, or the client has abandoned this command for a later one";
     Problem::new(StatusCode::CONFLICT, "out-of-order", title, detail)
 }
 

@@ -1,66 +1,62 @@
-//! Accepts HTTP connections and serves them, within limits.
+//! The HTTP server of the API and of the admin API. It accepts connections and serves them, within limits.
+//!
+//! There are two limits. A semaphore limits the *open* connections, and so the file descriptors. Of these, only a
+//! smaller number may be *busy* with a request (`server/permits.rs`). The surplus lets the server answer with an error
+//! at the limit, instead of leaving a client to wait.
+//!
+//! This file accepts connections. `server/connection.rs` serves the requests of each one.
 
+mod connection;
 mod permits;
 mod tunnel;
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Poll};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Router;
-use axum::http::{HeaderValue, Request, header};
+use axum::http::Request;
 use axum::response::Response;
-use futures::future::{Either, pending, ready};
-use futures::{FutureExt as _, StreamExt as _};
+use futures::future::pending;
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-pub use self::permits::Place;
-use self::permits::Places;
+pub use self::permits::ConnectionPermit;
+use self::permits::ConnectionPermits;
 pub use self::tunnel::{TUNNEL_PROTOCOL, Tunnel};
 
-/// Time for the head of a request, including the idle time before it.
-const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time from the head of a request to the head of its response.
 pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time that running requests get at shutdown.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Time at shutdown in which an idle connection still takes a request, which may be on its way.
-const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
-/// Time for which the rest of a refused request is discarded. Closing a connection with unread bytes resets it, and the
-/// client would lose the refusal.
-const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Connections in the kernel's queue. Thousands of streams come at once when another node stops.
 const BACKLOG: u32 = 4096;
-/// Limits the head of a request, and the bytes that wait for a slow reader.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Backoff after accepting has failed. Usually the process is out of file descriptors, and a connection must end first.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Answers requests. `Peer` is the other end of their connection.
 pub trait Handler<Peer>: Clone + Send + Sync + 'static {
-    /// Until the handler begins the request in `place`, the server may close the connection for a new one.
+    /// The handler must call `permit.begin_request()` before the request has any effect. Until then, the server may
+    /// close the connection to make room for a new one.
     fn handle(
         &self,
         request: Request<Incoming>,
         peer: &Peer,
-        place: &Place,
+        permit: &ConnectionPermit,
     ) -> impl Future<Output = Response> + Send;
 }
 
-/// A router whose requests have a time limit, and their peer as an extension. Its server has no surplus connections.
+/// A [`Handler`] for an axum router. It limits the time of each request, and adds the peer to it as an extension.
+///
+/// It never answers that there are too many connections, so its server must have no surplus connections.
 #[derive(Debug, Clone)]
 pub struct TimedRouter {
     pub router: Router,
@@ -71,8 +67,13 @@ pub struct TimedRouter {
 }
 
 impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
-    async fn handle(&self, mut request: Request<Incoming>, peer: &Peer, place: &Place) -> Response {
-        if !place.begin_request() {
+    async fn handle(
+        &self,
+        mut request: Request<Incoming>,
+        peer: &Peer,
+        permit: &ConnectionPermit,
+    ) -> Response {
+        if !permit.begin_request() {
             // The server is closing the connection.
             return pending().await;
         }
@@ -85,8 +86,9 @@ impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
     }
 }
 
-/// Extension of a response with an event stream. The server writes such a response by itself, and ends the body by
-/// closing the connection. This frees the buffers of hyper, which would be most of the memory of an idle stream.
+/// Marks a response, as an extension, that takes the connection away from hyper. The server writes such a response by
+/// itself, and ends the body by closing the connection. For an event stream, this frees hyper's buffers, which would be
+/// most of the memory of an idle stream.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Detached;
 
@@ -120,7 +122,7 @@ pub struct ServerOptions {
     /// Further connections that are accepted, so that their requests can be refused. Beyond these, a new connection
     /// ends the oldest silent one, or waits in the kernel's queue.
     pub surplus_max: usize,
-    /// Connections from another server beyond this are closed, so that a single one cannot use up all.
+    /// Limit for the connections from one other machine, so that it cannot use up all. Further ones are closed.
     pub connections_per_address: usize,
     /// Answer a client that closes its sending side after the request. Otherwise that cancels the request.
     pub answers_half_closed: bool,
@@ -133,6 +135,7 @@ pub struct ServerOptions {
 pub struct HttpServer {
     address: SocketAddr,
     stop: watch::Sender<bool>,
+    /// One permit for each open connection.
     connections: Arc<Semaphore>,
     connections_max: usize,
     accepting: TaskHandle,
@@ -182,6 +185,12 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
+/// The resources that an open connection counts against, until this is dropped.
+struct OpenSlots {
+    _of_server: OwnedSemaphorePermit,
+    _of_address: AddressSlot,
+}
+
 /// Serves connections. Each one has its own task and a clone of this.
 #[derive(Clone)]
 pub(crate) struct ConnectionServer<H, R> {
@@ -191,7 +200,7 @@ pub(crate) struct ConnectionServer<H, R> {
     driver: Driver,
     stopping: watch::Receiver<bool>,
     log_limit: Arc<RateLimit>,
-    places: Arc<Places>,
+    permits: Arc<ConnectionPermits>,
 }
 
 impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
@@ -203,89 +212,119 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let log_limit = Arc::new(RateLimit::for_log(driver.now()));
-        let places = Places::new(options.connections_max, driver.clone());
-        Self { handler, options, handshake, driver, stopping, log_limit, places }
+        let permits = ConnectionPermits::new(options.connections_max, driver.clone());
+        Self { handler, options, handshake, driver, stopping, log_limit, permits }
     }
 
-    /// Returns the place of a new connection.
-    pub(crate) fn place(&self) -> Place {
-        self.places.add()
+    /// Returns the permit for a new connection.
+    pub(crate) fn new_permit(&self) -> ConnectionPermit {
+        self.permits.add()
     }
 
-    /// Waits until the server may have another connection.
+    /// Waits until the server may have another open connection. Closes silent ones to make room.
     async fn make_room(&self, connections: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         loop {
-            if let Ok(permit) = Arc::clone(connections).try_acquire_owned() {
-                return permit;
+            if let Ok(slot) = Arc::clone(connections).try_acquire_owned() {
+                return slot;
             }
-            let pause = self.places.end_oldest_silent();
+            let backoff = self.permits.evict_oldest_silent();
             tokio::select! {
-                Ok(permit) = Arc::clone(connections).acquire_owned() => return permit,
-                () = self.driver.sleep(pause) => {}
+                Ok(slot) = Arc::clone(connections).acquire_owned() => return slot,
+                () = self.driver.sleep(backoff) => {}
             }
         }
     }
 
+    /// Accepts connections until the server stops.
     async fn accept(self, listener: TcpListener, connections: Arc<Semaphore>) {
         let name = self.options.name;
         let mut stop = self.stopping.clone();
         let addresses = Arc::new(AddressCounts::default());
-        let start = |(stream, remote): (TcpStream, SocketAddr), permit| {
-            let slot = addresses.acquire(remote.ip(), self.options.connections_per_address);
-            if let Some(slot) = slot {
-                self.driver.task(self.clone().handle(stream, remote, self.place(), (permit, slot)));
-            }
-        };
         loop {
             let next = async {
                 let accepted = listener.accept().await;
-                // Only this task takes permits. At the limit, one accepted connection waits here.
-                (self.make_room(&connections).await, accepted)
+                // Only this task takes slots. At the limit, one accepted connection waits here.
+                let slot = self.make_room(&connections).await;
+                (accepted, slot)
             };
-            let (permit, accepted) = tokio::select! {
+            let (accepted, slot) = tokio::select! {
                 next = next => next,
                 // An error means that the server was dropped.
                 _ = stop.wait_for(|stop| *stop) => break,
             };
             match accepted {
-                Ok(accepted) => start(accepted, permit),
+                Ok((stream, remote)) => self.spawn(stream, remote, slot, &addresses),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept an {name} connection");
-                    // Usually the process is out of file descriptors, and a connection must end
-                    // first.
-                    self.driver.sleep(Duration::from_millis(100)).await;
+                    self.driver.sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
-        // Closing the port would reset the connections in the kernel's queue.
+        self.accept_backlog(listener, &connections, &addresses);
+    }
+
+    /// Serves the connections that wait in the kernel's queue at shutdown. Closing the port would reset them.
+    fn accept_backlog(
+        &self,
+        listener: TcpListener,
+        connections: &Arc<Semaphore>,
+        addresses: &Arc<AddressCounts>,
+    ) {
+        // This listener does not block: `accept` fails once the queue is empty.
         let Ok(listener) = listener.into_std() else { return };
         for _ in 0..BACKLOG {
-            let Ok(permit) = connections.clone().try_acquire_owned() else { return };
+            let Ok(slot) = Arc::clone(connections).try_acquire_owned() else { return };
             let Ok((stream, remote)) = listener.accept() else { return };
-            if let Ok(stream) =
-                stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
+            if stream.set_nonblocking(true).is_ok()
+                && let Ok(stream) = TcpStream::from_std(stream)
             {
-                start((stream, remote), permit);
+                self.spawn(stream, remote, slot, addresses);
             }
         }
     }
 
-    async fn handle(
+    /// Starts the task of a connection. Closes the connection instead if its address has too many.
+    fn spawn(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        slot: OwnedSemaphorePermit,
+        addresses: &Arc<AddressCounts>,
+    ) {
+        let Some(of_address) = addresses.acquire(remote.ip(), self.options.connections_per_address)
+        else {
+            return;
+        };
+        let slots = OpenSlots { _of_server: slot, _of_address: of_address };
+        self.driver.task(self.clone().serve_until_evicted(
+            stream,
+            remote,
+            self.new_permit(),
+            slots,
+        ));
+    }
+
+    async fn serve_until_evicted(
         self,
         stream: TcpStream,
         remote: SocketAddr,
-        place: Place,
-        _held: (OwnedSemaphorePermit, AddressSlot),
+        permit: ConnectionPermit,
+        _slots: OpenSlots,
     ) {
         tokio::select! {
-            () = self.shake_hands_and_serve(stream, remote, &place) => {}
-            () = place.taken() => {}
+            () = self.shake_hands_and_serve(stream, remote, &permit) => {}
+            () = permit.evicted() => {}
         }
     }
 
-    async fn shake_hands_and_serve(self, stream: TcpStream, remote: SocketAddr, place: &Place) {
+    async fn shake_hands_and_serve(
+        self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        permit: &ConnectionPermit,
+    ) {
         match self.handshake.accept(stream, remote).await {
-            Ok((stream, peer)) => self.serve(stream, peer, place).await,
+            Ok((stream, peer)) => self.serve(stream, peer, permit).await,
             // Monitoring may connect and send nothing.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
@@ -295,148 +334,6 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 }
             }
         }
-    }
-
-    pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, place: &Place) {
-        let (handler, peer) = (&self.handler, &peer);
-        let (options, stopping) = (&self.options, &self.stopping);
-        let time_max = options.connection_time_max;
-        let (reader, mut writer) = tokio::io::split(stream);
-        let reader = &SharedReader(Arc::new(Mutex::new(reader)));
-        let (streaming, detaching) = (&Notify::new(), &Notify::new());
-        let detached = &Mutex::new(None);
-        let was_refused = &AtomicBool::new(false);
-        let service = service_fn(|request| {
-            handler.handle(request, peer, place).then(move |mut response| {
-                was_refused.store(response.status().as_u16() >= 400, Relaxed);
-                let headers = response.headers_mut();
-                let content_type = headers.get(header::CONTENT_TYPE);
-                let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
-                // A reader that closes from now on has gone. One that closed before is only half-closed.
-                if is_stream
-                    && options.answers_half_closed
-                    && reader.ended().now_or_never().is_none()
-                {
-                    streaming.notify_one();
-                }
-                if !is_stream {
-                    place.end_request();
-                }
-                if is_stream || *stopping.borrow() {
-                    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-                }
-                if response.extensions().get::<Detached>().is_none() {
-                    return Either::Left(ready(Ok::<_, std::convert::Infallible>(response)));
-                }
-                *detached.lock() = Some(response);
-                detaching.notify_one();
-                Either::Right(pending())
-            })
-        });
-        let reader_has_gone = async {
-            streaming.notified().await;
-            reader.ended().await;
-        };
-        let serving = async {
-            let requests = Box::pin(async {
-                let connection = http1::Builder::new()
-                    .timer(TokioTimer::new())
-                    .header_read_timeout(HEADER_TIME_MAX)
-                    .max_buf_size(BUFFER_BYTES_MAX)
-                    .half_close(options.answers_half_closed)
-                    .serve_connection(
-                        TokioIo::new(tokio::io::join(reader.clone(), &mut writer)),
-                        service,
-                    );
-                let mut connection = std::pin::pin!(connection);
-                tokio::select! {
-                    ended = connection.as_mut() => {
-                        if let Err(error) = ended {
-                            tracing::debug!(%error, "an {} connection broke", options.name);
-                        }
-                    }
-                    () = wait_unless_stopping(stopping.clone(), time_max, LAST_REQUEST_TIME) => {
-                        connection.as_mut().graceful_shutdown();
-                        let _ = timeout(REQUEST_TIME_MAX, connection).await;
-                    }
-                }
-            });
-            tokio::select! {
-                biased;
-                () = requests => {}
-                () = detaching.notified() => {}
-            }
-            let response = detached.lock().take();
-            let Some(mut response) = response else {
-                if was_refused.load(Relaxed) {
-                    tokio::select! {
-                        _ = futures::future::join(writer.shutdown(), reader.ended()) => {}
-                        () = wait_unless_stopping(stopping.clone(), Some(LINGER_TIME_MAX), Duration::ZERO) => {}
-                    }
-                }
-                return;
-            };
-            let written = match response.extensions_mut().remove::<Tunnel>() {
-                Some(tunnel) => tokio::select! {
-                    ended = tunnel.run(reader.clone(), &mut writer) => ended,
-                    () = wait_unless_stopping(stopping.clone(), None, LAST_REQUEST_TIME) => Ok(()),
-                },
-                None => write_detached(response, &mut writer, &self.driver).await,
-            };
-            if let Err(error) = written {
-                tracing::debug!(%error, "an {} connection broke", options.name);
-            }
-        };
-        tokio::select! {
-            biased;
-            () = serving => {}
-            () = reader_has_gone => {}
-        }
-    }
-}
-
-async fn write_detached(
-    response: Response,
-    writer: &mut (impl AsyncWrite + Unpin),
-    driver: &Driver,
-) -> io::Result<()> {
-    let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_micros(driver.wall_us()));
-    let mut head = format!("HTTP/1.1 {}\r\ndate: {date}\r\n", response.status()).into_bytes();
-    for (name, value) in response.headers() {
-        head.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
-    }
-    head.extend(b"\r\n");
-    let mut parts =
-        futures::stream::iter([Ok(head.into())]).chain(response.into_body().into_data_stream());
-    while let Some(part) = parts.next().await {
-        writer.write_all(&part.map_err(io::Error::other)?).await?;
-        writer.flush().await?;
-    }
-    writer.shutdown().await
-}
-
-/// The receiving side of a connection, for hyper and for the server.
-#[derive(Clone)]
-struct SharedReader(Arc<Mutex<ReadHalf<Box<dyn ByteStream>>>>);
-
-impl SharedReader {
-    /// Discards bytes until the other side has closed the connection.
-    async fn ended(&self) {
-        let mut reader = self.clone();
-        // An idle stream waits here, and must not hold a large buffer.
-        if reader.read(&mut [0; 1]).await.is_ok_and(|bytes| bytes > 0) {
-            let _ = tokio::io::copy(&mut reader, &mut tokio::io::sink()).await;
-        }
-    }
-}
-
-impl AsyncRead for SharedReader {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_read(cx, buffer)
     }
 }
 

@@ -1,47 +1,51 @@
-//! `/v1/stream`, `/v1/ack` and `/v1/close`: requests of the module to a session, as server-sent events.
+//! `/v1/stream` and `/v1/close`: sessions for clients of the HTTP API.
 //!
-//! The node is a client of the cluster with a session. The id of an event has the session and its
-//! secret, so the reader can continue the stream through another node.
+//! A module can send *requests* to a session, for example a job for a worker. An HTTP client receives them as
+//! server-sent events. For each such stream, this node is an ordinary client of the cluster, and holds the session on
+//! the reader's behalf. The id of each event has the session and its secret, so the reader can continue the stream
+//! through any other node.
+//!
+//! This file opens and closes sessions. `streams/events.rs` sends the events, and `streams/acknowledgements.rs` serves
+//! `/v1/ack`.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
+mod acknowledgements;
+mod events;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::sse::{Event, KeepAlive, Sse};
-use axum::response::{IntoResponse as _, Response};
-use futures::{Stream, StreamExt as _};
-use parking_lot::Mutex;
+use axum::response::Response;
 use quorate_client::{
-    CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason, ServerRequest,
-    ServerRequests, SessionEndReason,
+    CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason,
+    SessionEndReason,
 };
-use quorate_engine::PayloadKind;
+use quorate_core::module::PayloadKind;
+use quorate_protocol::RequestId;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
-use quorate_protocol::{RequestId, SessionId, SessionSecret};
-use serde::Deserialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::Semaphore;
 
-use crate::api::{Api, ApiClient, StartedApi};
+use self::acknowledgements::AcknowledgedStreams;
+pub(crate) use self::acknowledgements::acknowledge;
+use self::events::{EventId, EventStream};
+use crate::api::{Api, StartedApi};
 use crate::attempts::BEHIND;
-use crate::calls::{
-    KEY_HEADER, SESSION_HEADER, parse_claim, read_session, session_ended, success, unavailable,
-};
 use crate::cluster::Cluster;
-use crate::limits::{ApiLimits, Counted};
+use crate::idempotency_key::KEY_HEADER;
+use crate::limits::{ApiLimits, StreamPermit};
 use crate::link::{LeaderLink, NO_LEADER};
+use crate::outcomes::payload_of;
 use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{Applied, Problem};
-use crate::routes::{ApiRequest, UNBUFFERED};
+use crate::routes::ApiRequest;
+use crate::sender::ApiClient;
+use crate::session_header::{SESSION_HEADER, read_session};
 
 /// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Time for which a stopping node keeps the connection of a session, unless its process ends first.
-const KEPT_AT_STOP: Duration = Duration::from_secs(30);
+const ENCODE_BACKOFF: Duration = Duration::from_millis(100);
 /// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
 /// instances of the module to calls.
 const CONVERSIONS_MAX: usize = 4;
@@ -49,7 +53,7 @@ const CONVERSIONS_MAX: usize = 4;
 /// The streams that this node serves.
 #[derive(Debug)]
 pub(crate) struct Streams {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     pub(crate) conversions: Semaphore,
     acknowledged: AcknowledgedStreams,
 }
@@ -57,23 +61,23 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn new(limits: ApiLimits) -> Self {
         Self {
-            places: Arc::new(Semaphore::new(limits.streams)),
+            permits: Arc::new(Semaphore::new(limits.streams)),
             conversions: Semaphore::new(CONVERSIONS_MAX),
             acknowledged: AcknowledgedStreams::default(),
         }
     }
 
-    /// Takes the place of a new stream, with a session or with live queries.
-    pub(crate) fn take_place(&self, api: &Api) -> Result<(OwnedSemaphorePermit, Counted), Problem> {
+    /// Takes the permit for a new stream, with a session or with live queries.
+    pub(crate) fn take_permit(&self, api: &Api) -> Result<StreamPermit, Problem> {
         if *api.stopping().borrow() {
             return Err(api.gave_up("it opens no more streams"));
         }
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let limit = api.limits().streams;
             let detail = format!("this node serves at most {limit}; see `http.streams-max`");
             api.refuse_at_limit("too-many-streams", "the node has too many streams", &detail)
         })?;
-        Ok((place, Counted::new(&api.metrics().http_streams)))
+        Ok(StreamPermit::new(permit, &api.metrics().http_streams))
     }
 }
 
@@ -86,7 +90,7 @@ fn prepare_session(
     let builder = Client::builder(link.cluster.endpoints())
         .transport(link.for_session(&client.acting_for()))
         .without_event_queue()
-        // An attempt includes the wait for its turn.
+        // The link opens only a few sessions at a time, and an attempt includes the wait for that.
         .attempt_timeout(OPEN_TIME_MAX)
         .connect_timeout(OPEN_TIME_MAX)
         .call_timeout(OPEN_TIME_MAX);
@@ -96,117 +100,98 @@ fn prepare_session(
     }
 }
 
-/// The streams with `?ack=client`.
-#[derive(Debug, Default)]
-struct AcknowledgedStreams(Mutex<BTreeMap<SessionId, AcknowledgedStream>>);
-
-#[derive(Debug)]
-struct AcknowledgedStream {
-    secret: SessionSecret,
-    /// The newest acknowledgement.
-    up_to: watch::Sender<RequestId>,
+/// The options of a request for `/v1/stream`.
+struct StreamRequest<'a> {
+    /// True if the request has a command, even if that need not run.
+    has_command: bool,
+    /// The command to run in the session before the events begin.
+    command: Option<RequestJson>,
+    /// True with `?ack=client`. Otherwise this node acknowledges each event as soon as it is sent.
+    is_acknowledged_by_client: bool,
+    /// The session to continue. `None` for a new session.
+    claim: Option<SessionClaim>,
+    /// The newest of the module's requests that the reader already has. 0 if it has none.
+    received: RequestId,
+    /// Names and values.
+    capabilities: Vec<(&'a str, &'a str)>,
 }
 
-impl AcknowledgedStreams {
-    /// Returns the acknowledgements for a session.
-    fn register(&self, session: SessionId, secret: SessionSecret) -> watch::Receiver<RequestId> {
-        let (up_to, receiver) = watch::channel(RequestId(0));
-        let mut streams = self.0.lock();
-        streams.insert(session, AcknowledgedStream { secret, up_to });
-        receiver
-    }
-
-    /// Forgets a session, unless a newer stream serves it.
-    fn remove_if_ended(&self, session: SessionId) {
-        let mut streams = self.0.lock();
-        if streams.get(&session).is_some_and(|stream| stream.up_to.is_closed()) {
-            streams.remove(&session);
+impl<'a> StreamRequest<'a> {
+    fn read(request: &ApiRequest<'a>, client: &ApiClient) -> Result<Self, Problem> {
+        let ApiRequest { name, params, headers, body, .. } = *request;
+        let has_command = name.is_some() || !body.is_empty();
+        let command = RequestJson::read(PayloadKind::Command, name, body)?;
+        let is_acknowledged_by_client = match params {
+            None | Some("") => false,
+            Some("ack=client") => true,
+            Some(other) => {
+                let detail = format!("`?{other}` is unknown; the only option is `?ack=client`");
+                return Err(Problem::invalid(detail));
+            }
+        };
+        let last_event = last_event(headers)?;
+        // The session has run the command already if the reader continues a stream.
+        let runs_command = has_command && last_event.is_none();
+        if runs_command {
+            client.require(|caller| caller.may_command)?;
+            if headers.contains_key(KEY_HEADER) {
+                return Err(Problem::invalid(
+                    "the command of a stream cannot have an Idempotency-Key; open the stream without \
+                     a command, and send the command to /v1/call with the header Quorate-Session",
+                ));
+            }
         }
-    }
-
-    /// Returns false if this node does not serve the stream.
-    fn acknowledge(&self, EventId { claim, request }: EventId) -> bool {
-        let streams = self.0.lock();
-        let stream = streams.get(&claim.session).filter(|stream| stream.secret == claim.secret);
-        let Some(stream) = stream.filter(|stream| !stream.up_to.is_closed()) else { return false };
-        stream.up_to.send_if_modified(|up_to| {
-            let is_newer = request > *up_to;
-            *up_to = request.max(*up_to);
-            is_newer
-        });
-        true
-    }
-}
-
-/// Id of an event: `SESSION.SECRET.NUMBER`.
-#[derive(Debug, Clone, Copy)]
-struct EventId {
-    claim: SessionClaim,
-    request: RequestId,
-}
-
-impl EventId {
-    fn parse(text: &str) -> Option<Self> {
-        let (claim, request) = text.rsplit_once('.')?;
-        let (session, secret) = claim.split_once('.')?;
-        let request = RequestId(request.parse().ok()?);
-        Some(Self { claim: parse_claim(session, secret)?, request })
+        let (claim, received) = match last_event {
+            Some(event) => (Some(event.claim), event.request),
+            None => (read_session(headers.get(SESSION_HEADER))?, RequestId(0)),
+        };
+        Ok(Self {
+            has_command,
+            command: if runs_command { Some(command) } else { None },
+            is_acknowledged_by_client,
+            claim,
+            received,
+            capabilities: capabilities(headers)?,
+        })
     }
 }
 
-/// Opens a session, runs a command in it, and sends the requests of the module.
+/// Creates or continues a session, runs the request's command in it, and responds with the stream of its events.
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
-    let ApiRequest { name, params, headers, body, .. } = *request;
-    let client = request.sender.client()?.clone();
+    let client = request.sender.require_client()?.clone();
     let StartedApi { cluster, link, streams, .. } = api.started()?;
-    let has_command = name.is_some() || !body.is_empty();
-    let request = RequestJson::read(PayloadKind::Command, name, body)?;
-    let is_acknowledged_by_client = match params {
-        None | Some("") => false,
-        Some("ack=client") => true,
-        Some(other) => {
-            return Err(Problem::invalid(format!("`?{other}` is unknown; there is `?ack=client`")));
-        }
+    let request = StreamRequest::read(request, &client)?;
+    client.require_session(cluster, request.claim, &request.capabilities)?;
+    let permit = streams.take_permit(&api)?;
+    let payload = match &request.command {
+        Some(command) => Some(encode(cluster, command).await?),
+        None => None,
     };
-    let last_event = last_event(headers)?;
-    // The session has run the command already if the reader continues a stream.
-    let runs_command = has_command && last_event.is_none();
-    if runs_command {
-        client.require(|caller| caller.may_command)?;
-        if headers.contains_key(KEY_HEADER) {
-            return Err(Problem::invalid(
-                "the command of a stream cannot have an Idempotency-Key; open the stream without \
-                 a command, and send the command to /v1/call with the header Quorate-Session",
-            ));
-        }
-    }
-    let claim = match last_event {
-        Some(event) => Some(event.claim),
-        None => read_session(headers)?,
-    };
-    let capabilities = capabilities(headers)?;
-    client.require_session(cluster, claim, &capabilities)?;
-    let place = streams.take_place(&api)?;
-    let payload = if runs_command { Some(encode(cluster, &request).await?) } else { None };
-    let mut builder = prepare_session(link, &client, claim);
-    for (key, value) in capabilities {
-        builder = builder.capability(key, value);
+
+    let mut builder = prepare_session(link, &client, request.claim);
+    for (name, value) in request.capabilities {
+        builder = builder.capability(name, value);
     }
     let session = builder.connect().await.map_err(connect_problem)?;
     let (Some((id, secret)), Some(requests)) = (session.session(), session.requests()) else {
-        return Err(unavailable("the session has ended"));
+        return Err(Problem::unavailable("the session has ended"));
     };
     if let Some(payload) = payload
         && let Err(problem) = call(cluster, &session, payload).await
     {
-        if claim.is_none() && !problem.is_outcome_unknown() {
+        let is_new_session = request.claim.is_none();
+        if is_new_session && !problem.is_outcome_unknown() {
             // If this fails, the session expires.
             let _ = session.close().await;
         }
         return Err(problem);
     }
-    let acknowledgements =
-        is_acknowledged_by_client.then(|| streams.acknowledged.register(id, secret));
+
+    let acknowledgements = if request.is_acknowledged_by_client {
+        Some(streams.acknowledged.register(id, secret))
+    } else {
+        None
+    };
     let secret = hex::encode(secret.0);
     let events = EventStream {
         api: Arc::clone(&api),
@@ -216,16 +201,15 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         acknowledgements,
         unacknowledged: VecDeque::new(),
         id_prefix: format!("{id}.{secret}."),
-        received: last_event.map_or(RequestId(0), |event| event.request),
+        received: request.received,
         requests,
         session,
-        _place: place,
+        _permit: permit,
     };
-    let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-    // A proxy in Node.js holds the headers back until the body begins, and the reader needs its session from them.
-    let greeting = (!has_command).then(|| Ok(Event::default().comment("")));
-    let events = futures::stream::iter(greeting).chain(events.into_stream());
-    let mut response = (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response();
+    // Without a command, the reader needs its session from the headers. But a proxy in Node.js holds these back until
+    // the body begins.
+    let needs_greeting = !request.has_command;
+    let mut response = events.into_sse(needs_greeting);
     if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
         response.headers_mut().insert(SESSION_HEADER, session);
     }
@@ -234,41 +218,42 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
 
 /// Encodes the command of a stream. A command in a session names no module, so this node catches up first.
 async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Problem> {
+    // The reason to report if the time runs out.
     let mut reason = BEHIND.to_owned();
     let encode = async {
         loop {
             reason = if cluster.catch_up().await {
                 match cluster.encode(request).await {
-                    Ok((_, payload)) => return Ok(payload),
+                    Ok(encoded) => return Ok(encoded.payload),
                     Err(RequestError::Refused(problem)) => return Err(problem),
                     Err(RequestError::NotNow(reason)) => reason,
                 }
             } else {
                 NO_LEADER.to_owned()
             };
-            cluster.driver.sleep(Duration::from_millis(100)).await;
+            cluster.driver.sleep(ENCODE_BACKOFF).await;
         }
     };
     let encoded = tokio::time::timeout(ENCODE_TIME_MAX, encode).await;
-    encoded.unwrap_or_else(|_| Err(unavailable(&reason)))
+    encoded.unwrap_or_else(|_| Err(Problem::unavailable(&reason)))
 }
 
 /// Closes a session, and so ends its stream on any node.
 pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusCode, Problem> {
     let link = &api.started()?.link;
-    let claim = read_session(request.headers)?;
+    let claim = read_session(request.headers.get(SESSION_HEADER))?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    let session = prepare_session(link, request.sender.client()?, Some(claim)).build();
+    let session = prepare_session(link, request.sender.require_client()?, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
     let mut connected = session.connect().await;
     if connected.is_ok() {
-        session.close().await.map_err(|error| unavailable(&error.to_string()))?;
-        // Returns the reason of the end.
+        session.close().await.map_err(|error| Problem::unavailable(&error.to_string()))?;
+        // Connecting to a closed session fails, and the error tells why the session has ended.
         connected = session.connect().await;
     }
     match connected {
         Ok(()) | Err(ConnectError::NoSession { end: SessionEndReason::Superseded }) => {
-            Err(unavailable("a stream has continued the session meanwhile"))
+            Err(Problem::unavailable("a stream has continued the session meanwhile"))
         }
         Err(ConnectError::NoSession { end })
             if !matches!(end, SessionEndReason::Refused { .. }) =>
@@ -290,28 +275,6 @@ fn last_event(headers: &HeaderMap) -> Result<Option<EventId>, Problem> {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Acknowledgement {
-    /// Id of the newest event that the client has handled.
-    id: String,
-}
-
-/// Acknowledges the events of a stream with `?ack=client`, up to an id.
-pub(crate) fn acknowledge(api: &Api, body: &[u8]) -> Result<StatusCode, Problem> {
-    let body = quorate_protocol::text::without_byte_order_mark(body);
-    let body: Acknowledgement = serde_json::from_slice(body)
-        .map_err(|error| Problem::invalid(format!("the body is not {{\"id\":ID}}: {error}")))?;
-    let event = EventId::parse(&body.id);
-    let event = event.ok_or_else(|| Problem::invalid("this is not the id of an event"))?;
-    if api.started()?.streams.acknowledged.acknowledge(event) {
-        return Ok(StatusCode::NO_CONTENT);
-    }
-    let detail = "send the acknowledgement to the node that serves the stream, or continue the stream \
-                  with `Last-Event-ID`, which acknowledges too";
-    Err(Problem::new(StatusCode::NOT_FOUND, "no-stream", "this node has no such stream", detail))
-}
-
 /// Reads the headers `Quorate-Capability: NAME=VALUE, NAME=VALUE`.
 fn capabilities(headers: &HeaderMap) -> Result<Vec<(&str, &str)>, Problem> {
     let headers = headers.get_all("quorate-capability").iter();
@@ -325,6 +288,7 @@ fn capabilities(headers: &HeaderMap) -> Result<Vec<(&str, &str)>, Problem> {
         .collect()
 }
 
+/// Runs a command in a session. Only a failure matters: the reader does not get the module's response.
 async fn call(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> Result<(), Problem> {
     let Err(error) = session.call_bytes(payload).await else { return Ok(()) };
     if error.is_outcome_unknown() {
@@ -342,9 +306,9 @@ async fn call(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> Result<(
         CallError::NotApplied { reason: NotAppliedReason::TooLarge { bytes_max, .. } } => {
             Outcome::TooLarge { bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX) }
         }
-        error => return Err(unavailable(&error.to_string())),
+        error => return Err(Problem::unavailable(&error.to_string())),
     };
-    success(cluster, outcome).await.map(drop)
+    payload_of(cluster, outcome).await.map(drop)
 }
 
 fn connect_problem(error: ConnectError) -> Problem {
@@ -357,135 +321,7 @@ fn connect_problem(error: ConnectError) -> Problem {
             };
             Problem::new(status, "session-refused", "the cluster refused the session", message)
         }
-        ConnectError::NoSession { end } => session_ended(&end.to_string()),
-        error => unavailable(&error.to_string()),
-    }
-}
-
-/// The events of a session.
-struct EventStream {
-    api: Arc<Api>,
-    client: ApiClient,
-    clients_changed: watch::Receiver<()>,
-    id: SessionId,
-    /// `None` if an event is acknowledged as soon as it is sent.
-    acknowledgements: Option<watch::Receiver<RequestId>>,
-    /// Requests that the reader has not acknowledged.
-    unacknowledged: VecDeque<ServerRequest>,
-    id_prefix: String,
-    /// The newest request that the reader had before.
-    received: RequestId,
-    requests: ServerRequests,
-    /// Keeps the session connected.
-    session: Client,
-    _place: (OwnedSemaphorePermit, Counted),
-}
-
-impl Drop for EventStream {
-    fn drop(&mut self) {
-        if self.acknowledgements.take().is_some()
-            && let Ok(started) = self.api.started()
-        {
-            started.streams.acknowledged.remove_if_ended(self.id);
-            if *self.api.stopping().borrow() {
-                // The leader must not take a worker for dead because its node stops.
-                let session = self.session.clone();
-                self.api.driver.task(async move {
-                    tokio::time::sleep(KEPT_AT_STOP).await;
-                    drop(session);
-                });
-            }
-        }
-    }
-}
-
-impl EventStream {
-    fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
-        futures::stream::unfold(self, async |mut stream| {
-            let mut stopping = stream.api.stopping();
-            let event = tokio::select! {
-                biased;
-                _ = stopping.wait_for(|stopping| *stopping) => None,
-                event = stream.next() => event,
-            };
-            Some((Ok(event?), stream))
-        })
-    }
-
-    /// Returns `None` when the session ends, or when the reader has lost its rights.
-    async fn next(&mut self) -> Option<Event> {
-        let api = Arc::clone(&self.api);
-        let StartedApi { cluster, streams, .. } = api.started().ok()?;
-        while self.api.is_current(&self.client) {
-            let acknowledged = async {
-                match &mut self.acknowledgements {
-                    // An error means that another stream serves the session now.
-                    Some(up_to) => up_to.changed().await.ok().map(|()| *up_to.borrow_and_update()),
-                    None => std::future::pending().await,
-                }
-            };
-            let request = tokio::select! {
-                biased;
-                Ok(()) = self.clients_changed.changed() => continue,
-                up_to = acknowledged => {
-                    self.acknowledge(up_to?);
-                    continue;
-                }
-                request = self.requests.next() => request?,
-            };
-            if request.id <= self.received {
-                request.ack();
-                continue;
-            }
-            let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
-            let payload = request.payload.clone();
-            // The request may come from a module that this node has not activated yet.
-            if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
-                cluster.wait_until_applied(index).await;
-            }
-            let _converting = streams.conversions.acquire().await;
-            let event = match cluster.decode(PayloadKind::Request, payload, None).await {
-                Ok(json) => event.data(json),
-                Err(error) => event.event("error").data(error.to_string()),
-            };
-            if self.acknowledgements.is_some() {
-                self.unacknowledged.push_back(request);
-            } else {
-                request.ack();
-            }
-            return Some(event);
-        }
-        None
-    }
-
-    fn acknowledge(&mut self, up_to: RequestId) {
-        while let Some(request) = self.unacknowledged.pop_front_if(|request| request.id <= up_to) {
-            request.ack();
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn acknowledgement_needs_the_secret_and_covers_earlier_events() {
-        let streams = AcknowledgedStreams::default();
-        let event = |secret, request| EventId {
-            claim: SessionClaim {
-                session: SessionId([1; 16]),
-                secret: SessionSecret([secret; 32]),
-            },
-            request: RequestId(request),
-        };
-        assert!(!streams.acknowledge(event(7, 1)), "there is no stream");
-        let up_to = streams.register(SessionId([1; 16]), SessionSecret([7; 32]));
-        assert!(!streams.acknowledge(event(8, 9)));
-        assert!(streams.acknowledge(event(7, 5)));
-        assert!(streams.acknowledge(event(7, 3)));
-        assert_eq!(*up_to.borrow(), RequestId(5));
-        drop(up_to);
-        assert!(!streams.acknowledge(event(7, 6)), "the stream has ended");
+        ConnectError::NoSession { end } => Problem::session_ended(&end.to_string()),
+        error => Problem::unavailable(&error.to_string()),
     }
 }

@@ -1,18 +1,21 @@
 //! Users: people with a token (JWT) of one OpenID Connect provider. docs/run/login-provider.md describes them.
 //!
-//! Only the node that receives a token checks it. The id and the listed claims go on, and the token does not.
+//! Only the node that receives a token checks it. It passes on the user's id, and those claims that the configuration
+//! lists. The token itself never leaves this node.
+//!
+//! `users/keys.rs` has the provider's keys, `users/signatures.rs` the algorithms, `users/claims.rs` the rules for the
+//! content of a token, and `users/quotas.rs` the limits for each user.
 
 use std::sync::{Arc, Once};
 
-use jsonwebtoken::DecodingKey;
 use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Header, TokenData};
 use percent_encoding::percent_decode_str;
 use quorate_core::user::JSON_BYTES_MAX;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use serde_json::{Map, Value};
 
-use crate::calls::unavailable;
 use crate::limits::ApiLimits;
 use crate::problem::Problem;
 
@@ -26,19 +29,19 @@ pub use claims::Provider;
 use keys::ProviderKeys;
 pub use keys::{check_issuer, check_key_file};
 pub use quotas::UserLimits;
-pub(crate) use quotas::{Place, Quotas, Use};
+pub(crate) use quotas::{Quotas, Use, UserPermit};
 
 /// With its 200 groups, a token of Entra ID has about 12 KiB.
 const TOKEN_BYTES_MAX: usize = 32 << 10;
 const TEST_TOKEN_PREFIX: &str = "dev:";
-/// The Base64 of `{"`.
+/// Every JWT begins with this: it is the Base64 of `{"`.
 const JWT_PREFIX: &str = "eyJ";
 
 /// The default accepts no users.
 #[derive(Debug, Clone, Default)]
 pub struct UserOptions {
     pub provider: Option<Provider>,
-    /// Takes the token `dev:ann?role=staff` for the user `ann` with this claim. Anybody can be anybody then.
+    /// Accepts the token `dev:ann?role=staff` as the user `ann` with the claim `role`. Anybody can be anybody then.
     pub accepts_test_users: bool,
     /// Lets requests without a token send public queries, within the visitors' part of [`ApiLimits`].
     pub accepts_visitors: bool,
@@ -82,10 +85,72 @@ impl User {
     }
 }
 
+/// The login provider, with its current keys.
+#[derive(Debug)]
+struct TrustedProvider {
+    rules: Provider,
+    keys: ProviderKeys,
+}
+
+impl TrustedProvider {
+    /// Checks the signature and the content of a token, and returns its claims.
+    async fn check(&self, token: &str) -> Result<Value, Problem> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(Problem::unauthorized(format!(
+                "the token has more than {TOKEN_BYTES_MAX} bytes"
+            )));
+        }
+        // Only the algorithm and the id of the key are used to find the key. URLs and keys in the header are ignored.
+        let header = jsonwebtoken::decode_header(token).map_err(|_| {
+            Problem::unauthorized("the token is neither a signed JWT nor the key of a client")
+        })?;
+        if !signatures::is_accepted(header.alg) {
+            let detail = format!("the token must be signed with {}", signatures::names());
+            return Err(Problem::unauthorized(detail));
+        }
+        let mut decoded = self.decode(token, &header)?;
+        if decoded.is_none() {
+            // The provider may have a new key, even without a new id.
+            self.keys.refresh().await;
+            decoded = self.decode(token, &header)?;
+        }
+        let decoded = decoded.ok_or_else(|| self.unknown_signature())?;
+        self.rules.check(&decoded).map_err(Problem::unauthorized)?;
+        Ok(decoded.claims)
+    }
+
+    /// Tries each key that may have signed the token. Returns `None` if none of them has. Fails if the token is not
+    /// valid for a different reason, for example because it has expired.
+    fn decode(&self, token: &str, header: &Header) -> Result<Option<TokenData<Value>>, Problem> {
+        let validation = self.rules.validation(header.alg);
+        for key in self.keys.find(header.alg, header.kid.as_deref()) {
+            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
+                Ok(decoded) => return Ok(Some(decoded)),
+                Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
+                Err(error) => return Err(Problem::unauthorized(self.rules.reason(error.kind()))),
+            }
+        }
+        Ok(None)
+    }
+
+    fn unknown_signature(&self) -> Problem {
+        let has_no_keys = self.keys.problem().is_some();
+        if has_no_keys {
+            Problem::unavailable(
+                "this node has no keys of the provider of tokens; its log has the cause",
+            )
+        } else {
+            Problem::unauthorized("no key of the provider has signed the token")
+        }
+    }
+}
+
+/// Identifies the users of this node, and keeps their quotas.
 #[derive(Debug)]
 pub(crate) struct Users {
-    provider: Option<(Provider, ProviderKeys)>,
+    provider: Option<TrustedProvider>,
     accepts_test_users: bool,
+    /// The first valid token is checked for claims that the configuration lists, but the provider does not send.
     first_token: Once,
     driver: Driver,
     pub(crate) quotas: Arc<Quotas>,
@@ -101,7 +166,10 @@ impl Users {
     ) -> Self {
         let provider = options.provider.as_ref().map(|provider| {
             signatures::install();
-            (provider.clone(), ProviderKeys::start(provider, metrics, driver))
+            TrustedProvider {
+                rules: provider.clone(),
+                keys: ProviderKeys::start(provider, metrics, driver),
+            }
         });
         Self {
             provider,
@@ -112,8 +180,10 @@ impl Users {
         }
     }
 
-    /// Returns true if this node has test users, and the token is meant for a user. Such a node trusts all other
-    /// tokens, and a mistake must not make a user a client.
+    /// Returns true if this node has test users, and the token looks as if it were meant for a user.
+    ///
+    /// Such a node accepts any other token as that of a client with all rights. So this also matches `DEV:ann` and real
+    /// JWTs, which are then refused: a mistake must not turn a user into a client.
     pub(crate) fn is_for_tests(&self, token: &str) -> bool {
         let starts_with = |prefix: &str| {
             token.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
@@ -127,70 +197,42 @@ impl Users {
 
     /// Returns the cause if the tokens of the provider cannot be checked.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.provider.as_ref()?.1.problem()
+        self.provider.as_ref()?.keys.problem()
     }
 
     /// Checks a token. May wait a few seconds for new keys of the provider.
     pub(crate) async fn identify(&self, token: &str) -> Result<User, Problem> {
         if self.is_for_tests(token) {
-            return User::for_tests(token.strip_prefix(TEST_TOKEN_PREFIX).ok_or_else(|| {
-                Problem::unauthorized("this node has only test users, such as `dev:ann`")
-            })?);
+            let Some(test_user) = token.strip_prefix(TEST_TOKEN_PREFIX) else {
+                return Err(Problem::unauthorized(
+                    "this node has only test users, such as `dev:ann`",
+                ));
+            };
+            return User::for_tests(test_user);
         }
-        let Some((provider, keys)) = &self.provider else {
+        let Some(provider) = &self.provider else {
             return Err(Problem::unauthorized("this node accepts no users"));
         };
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(Problem::unauthorized(format!(
-                "the token has more than {TOKEN_BYTES_MAX} bytes"
-            )));
-        }
-        // Addresses and keys in the header are ignored.
-        let header = jsonwebtoken::decode_header(token).map_err(|_| {
-            Problem::unauthorized("the token is no signed JWT, and no key of a client")
-        })?;
-        if !signatures::is_accepted(header.alg) {
-            let detail = format!("the token must be signed with {}", signatures::names());
-            return Err(Problem::unauthorized(detail));
-        }
-        let validation = provider.validation(header.alg);
-        // Is `None` if no key has made the signature.
-        let verify = |key: &DecodingKey| {
-            let decoded = jsonwebtoken::decode::<Value>(token, key, &validation);
-            let is_foreign =
-                decoded.as_ref().is_err_and(|error| *error.kind() == ErrorKind::InvalidSignature);
-            (!is_foreign).then_some(decoded)
-        };
-        let decode = || keys.find(header.alg, header.kid.as_deref()).iter().find_map(verify);
-        let mut decoded = decode();
-        if decoded.is_none() {
-            // The provider may have a new key, even without a new id.
-            keys.refresh().await;
-            decoded = decode();
-        }
-        let decoded = decoded.ok_or_else(|| match keys.problem() {
-            Some(_) => unavailable(
-                "this node has no keys of the provider of tokens; its log has the cause",
-            ),
-            None => Problem::unauthorized("no key of the provider has signed the token"),
-        })?;
-        let token =
-            decoded.map_err(|error| Problem::unauthorized(provider.reason(error.kind())))?;
-        provider.check(&token).map_err(Problem::unauthorized)?;
-        self.user(provider, &token.claims)
+        let claims = provider.check(token).await?;
+        self.user_with(&provider.rules, &claims)
     }
 
-    fn user(&self, provider: &Provider, claims: &Value) -> Result<User, Problem> {
+    /// Returns the user of a valid token.
+    fn user_with(&self, provider: &Provider, claims: &Value) -> Result<User, Problem> {
         let listed = provider.listed(claims);
         self.first_token.call_once(|| {
             for name in provider.claims.iter().filter(|name| !listed.contains_key(*name)) {
                 tracing::warn!("users.claims lists {name:?}, but the first token lacks this claim");
             }
         });
-        let expires_us = (claims["exp"].as_f64().unwrap_or(0.0) * 1e6) as u64;
-        // If the clock of this node is ahead, the page may have no newer token yet.
-        let has_expired = expires_us <= self.driver.wall_us();
-        let tolerance_us = if has_expired { CLOCK_TOLERANCE_S * 1_000_000 } else { 0 };
-        User::new(claims["sub"].as_str().unwrap_or_default(), listed, expires_us + tolerance_us)
+        let id = claims["sub"].as_str().unwrap_or_default();
+        let expires_s = claims["exp"].as_f64().unwrap_or(0.0);
+        let mut expires_us = (expires_s * 1e6) as u64;
+        if expires_us <= self.driver.wall_us() {
+            // The token was accepted only thanks to the tolerance. The clock of this node may be ahead, and then the
+            // page has no newer token yet. So its live queries get the same tolerance.
+            expires_us += CLOCK_TOLERANCE_S * 1_000_000;
+        }
+        User::new(id, listed, expires_us)
     }
 }

@@ -1,37 +1,46 @@
-//! Visitors: people who have not signed in. They reach only public queries (docs/build/users.md).
+//! Visitors: people who have not signed in. They can send only the queries that the module's schema marks as public
+//! (docs/build/users.md).
 //!
-//! The node that receives such a query also runs it. Visitors have their own places and threads, and take nothing
-//! from the leader but its confirmation that the node is up to date.
+//! Anybody on the internet can be a visitor, so visitors must not be able to slow down clients and users. All visitors
+//! of a node share one budget of permits and threads. The node that receives a query also runs it, and needs nothing
+//! from the leader but the confirmation that it is up to date.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::module::ModuleHash;
 use quorate_core::state::StateView;
 use quorate_gateway::module_queries::Asker;
-use quorate_schema::Schema;
+use quorate_protocol::v2::Consistency;
+use quorate_schema::{Schema, function_name};
 use quorate_storage::state::AppliedView;
-use serde::de::IgnoredAny;
 use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use crate::api::Api;
 use crate::cluster::Cluster;
-use crate::limits::ApiLimits;
+use crate::limits::{ApiLimits, StreamPermit};
 use crate::link::LeaderAnswer;
-use crate::live;
-use crate::payloads::{RequestError, RequestJson};
+use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
 
-/// The token of a visitor. It also works on a node that takes a request without a token for a client's.
+/// The token with which a request asks to be treated as a visitor. Sending no token is not always enough, because a
+/// node without keys treats such a request as a client's.
 pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
 /// Queries that run at the same time. Further ones wait.
 const THREADS_MAX: usize = 2;
-/// The limit of live queries is so many for each stream of the limit.
+/// Visitors get four live queries per permitted stream. A single stream may have more.
 const QUERIES_PER_STREAM: usize = 4;
+const TOO_MANY_LIVE_QUERIES: &str =
+    "visitors have too many live queries; see `http.visitor-streams-max`";
 
-/// The schema of a module, if it has one.
-type KnownSchema = Option<(ModuleHash, Option<Schema>)>;
+/// The schema of the module that was active at the last query of a visitor.
+#[derive(Debug, Default)]
+pub(crate) struct SchemaCache {
+    /// `None` before the first query.
+    module: Option<ModuleHash>,
+    /// `None` if the module has no schema.
+    schema: Option<Schema>,
+}
 
 /// The budget that all visitors of a node share.
 #[derive(Debug)]
@@ -40,12 +49,12 @@ pub(crate) struct Visitors {
     streams: Arc<Semaphore>,
     live_queries: Arc<Semaphore>,
     threads: Arc<Semaphore>,
-    /// Answers take at most one of the threads for conversions.
+    /// Has one permit, so that the answers for visitors take at most one of the node's threads for conversions to JSON.
     pub(crate) conversions: Semaphore,
-    schema: Mutex<KnownSchema>,
+    schema: Mutex<SchemaCache>,
 }
 
-/// Refuses a visitor. The problem is the same for all that is closed or does not exist.
+/// Refuses a visitor. The problem is always the same, so it does not reveal whether a closed query or route exists.
 pub(crate) fn closed() -> Problem {
     Problem::unauthorized(
         "visitors can send only public queries; sign in, or send a client's token",
@@ -54,14 +63,14 @@ pub(crate) fn closed() -> Problem {
 
 impl Visitors {
     pub(crate) fn new(limits: ApiLimits) -> Self {
-        let places = |count| Arc::new(Semaphore::new(count));
+        let semaphore = |count| Arc::new(Semaphore::new(count));
         Self {
-            requests: places(limits.visitor_calls),
-            streams: places(limits.visitor_streams),
-            live_queries: places(limits.visitor_streams * QUERIES_PER_STREAM),
-            threads: places(THREADS_MAX),
+            requests: semaphore(limits.visitor_calls),
+            streams: semaphore(limits.visitor_streams),
+            live_queries: semaphore(limits.visitor_streams * QUERIES_PER_STREAM),
+            threads: semaphore(THREADS_MAX),
             conversions: Semaphore::new(1),
-            schema: Mutex::new(None),
+            schema: Mutex::new(SchemaCache::default()),
         }
     }
 
@@ -69,37 +78,44 @@ impl Visitors {
         take(api, &self.requests, 1, "visitors have too many running requests")
     }
 
-    /// Returns the place of a stream, and those of its queries.
-    pub(crate) fn take_stream(
-        &self,
-        api: &Api,
-        queries: usize,
-    ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), Problem> {
-        let detail = "visitors have too many live queries; see `http.visitor-streams-max`";
-        Ok((take(api, &self.streams, 1, detail)?, take(api, &self.live_queries, queries, detail)?))
+    pub(crate) fn take_stream(&self, api: &Api) -> Result<StreamPermit, Problem> {
+        let permit = take(api, &self.streams, 1, TOO_MANY_LIVE_QUERIES)?;
+        Ok(StreamPermit::new(permit, &api.metrics().http_streams))
     }
 
-    /// Fails unless the schema of the module in `view` calls the query public. So the module never sees another
-    /// query of a visitor, and its errors reveal nothing about closed ones.
+    pub(crate) fn take_live_queries(
+        &self,
+        api: &Api,
+        count: usize,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        take(api, &self.live_queries, count, TOO_MANY_LIVE_QUERIES)
+    }
+
+    /// Fails unless the schema of the module in `view` marks the query in `json` as public. So the module never sees
+    /// any other query of a visitor, and its errors reveal nothing about closed ones.
     ///
-    /// Keep the guard during the conversion, so that visitors take at most one of its threads.
+    /// Keep the returned guard while the module converts the JSON. Visitors then take at most one thread for that.
     pub(crate) async fn admit(
         &self,
         cluster: &Cluster,
         view: &Arc<AppliedView>,
         json: &str,
-    ) -> Result<MutexGuard<'_, KnownSchema>, RequestError> {
-        let module = cluster.converter.active_module(view).map_err(not_now)?.module.hash;
-        let mut known = self.schema.lock().await;
-        if known.as_ref().is_none_or(|(hash, _)| *hash != module) {
+    ) -> Result<MutexGuard<'_, SchemaCache>, RequestError> {
+        let module = active_module(cluster, view)?;
+        let mut cache = self.schema.lock().await;
+        if cache.module != Some(module) {
             let view = Arc::clone(view);
-            let schema = cluster.driver.blocking(move || Schema::stored(&*view, Some(module)));
-            *known = Some((module, schema.await.map_err(not_now)?));
+            let read_schema = move || Schema::stored(&*view, Some(module));
+            let schema = cluster.driver.blocking(read_schema).await.map_err(not_now)?;
+            *cache = SchemaCache { module: Some(module), schema };
         }
-        match &*known {
-            Some((_, Some(schema))) if schema.is_public(name_of(json).as_deref()) => Ok(known),
-            _ => Err(RequestError::Refused(closed())),
+        let name = function_name(json);
+        let is_public =
+            cache.schema.as_ref().is_some_and(|schema| schema.is_public(name.as_deref()));
+        if !is_public {
+            return Err(RequestError::Refused(closed()));
         }
+        Ok(cache)
     }
 
     /// Runs a query on this node.
@@ -107,27 +123,32 @@ impl Visitors {
         &self,
         api: &Api,
         request: &RequestJson,
-        is_stale: bool,
+        consistency: Consistency,
     ) -> Result<LeaderAnswer, RequestError> {
         let cluster = &api.started().map_err(RequestError::Refused)?.cluster;
-        if !is_stale {
-            if let Some(problem) = cluster.lost_majority() {
-                return Err(RequestError::NotNow(problem));
+        if consistency != Consistency::Stale {
+            if let Some(reason) = cluster.lost_majority() {
+                return Err(RequestError::NotNow(reason));
             }
-            live::catch_up(api).await.map_err(RequestError::Refused)?;
+            api.wait_until_up_to_date().await.map_err(RequestError::Refused)?;
         }
         loop {
-            let (module, payload) = cluster.encode(request).await?;
-            let thread = Arc::clone(&self.threads).acquire_owned().await;
+            // This includes `admit`.
+            let Encoded { module, payload } = cluster.encode(request).await?;
+            let thread_permit = Arc::clone(&self.threads).acquire_owned().await;
             let view = cluster.state.view();
-            // Another module may have closed the query, or may not know visitors.
-            if cluster.converter.active_module(&view).map_err(not_now)?.module.hash != module {
+            // Start again if a different module has become active. It may have closed the query, or may not know about
+            // visitors at all.
+            if active_module(cluster, &view)? != module {
                 continue;
             }
-            let (index, queries) = (view.applied_index(), cluster.queries.clone());
-            let (view, time_us) = (view as Arc<dyn StateView>, cluster.driver.wall_us());
+            let index = view.applied_index();
+            let view: Arc<dyn StateView> = view;
+            let queries = cluster.queries.clone();
+            let time_us = cluster.driver.wall_us();
             let run = move || {
-                let _thread = thread;
+                // The thread keeps the permit, even if the request is cancelled.
+                let _thread_permit = thread_permit;
                 queries.over(&view, index, time_us).answer(None, &Asker::Visitor, &payload)
             };
             return Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await });
@@ -135,26 +156,24 @@ impl Visitors {
     }
 }
 
+/// Takes `count` permits without waiting. `detail` explains a refusal.
 fn take(
     api: &Api,
-    places: &Arc<Semaphore>,
+    semaphore: &Arc<Semaphore>,
     count: usize,
     detail: &str,
 ) -> Result<OwnedSemaphorePermit, Problem> {
-    let taken = Arc::clone(places).try_acquire_many_owned(count as u32);
-    taken.map_err(|_| {
+    let permits = Arc::clone(semaphore).try_acquire_many_owned(count as u32);
+    permits.map_err(|_| {
         api.refuse_at_limit("too-many-visitors", "the node has too many visitors", detail)
     })
 }
 
-fn not_now(error: impl ToString) -> RequestError {
-    RequestError::NotNow(error.to_string())
+fn active_module(cluster: &Cluster, view: &AppliedView) -> Result<ModuleHash, RequestError> {
+    let active = cluster.converter.active_module(view).map_err(not_now)?;
+    Ok(active.module.hash)
 }
 
-/// Returns the name in `"name"` or `{"name":content}`.
-fn name_of(json: &str) -> Option<String> {
-    serde_json::from_str(json).ok().or_else(|| {
-        let mut fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(json).ok()?;
-        fields.pop_first().filter(|_| fields.is_empty()).map(|(name, _)| name)
-    })
+fn not_now(error: impl ToString) -> RequestError {
+    RequestError::NotNow(error.to_string())
 }

@@ -5,6 +5,7 @@
 //! handlers, and map its errors to [`HttpError`].
 
 mod access;
+mod audit;
 mod backup;
 mod clients;
 mod data;
@@ -13,8 +14,11 @@ mod hash;
 mod limits;
 mod log;
 mod members;
+mod module_log;
+mod module_overview;
 mod modules;
 mod payloads;
+mod readiness;
 mod request;
 mod server;
 mod service;
@@ -49,7 +53,7 @@ pub(crate) fn health_router(state: Arc<AdminState>) -> Router {
     Router::new()
         .route("/metrics", get(metrics))
         .route("/livez", get(async || "ok\n"))
-        .route("/readyz", get(status::readyz))
+        .route("/readyz", get(readiness::readyz))
         .with_state(state)
 }
 
@@ -73,9 +77,9 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/form", post(members::form))
         .route("/v1/members/{id}/lead", post(members::lead))
         .route("/v1/drain", post(members::drain))
-        .route("/v1/modules", get(modules::overview).post(modules::upload))
+        .route("/v1/modules", get(module_overview::show).post(modules::upload))
         .route("/v1/modules/dry-run", post(modules::dry_run))
-        .route("/v1/modules/log", get(modules::log))
+        .route("/v1/modules/log", get(module_log::show))
         .route("/v1/modules/{hash}/activate", post(modules::activate))
         .route("/v1/modules/{hash}/check", post(modules::check))
         .route("/v1/modules/{hash}/schema", get(modules::schema))
@@ -109,6 +113,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         })
 }
 
+/// Serves a dry run under the path and in the format of release 0.1.0.
 async fn plan(
     admin: Admin,
     params: request::Params<modules::DryRunParams>,
@@ -133,8 +138,9 @@ async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    if accepted.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"))
-    {
+    let wants_classic_format = accepted
+        .is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"));
+    if wants_classic_format {
         ([(header::CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], metrics.encode_classic())
     } else {
         ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.encode())

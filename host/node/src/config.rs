@@ -54,7 +54,7 @@ pub struct Node {
     /// [`Config::node_id`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// A stable place in the cluster, from 1 to 999, in place of `id`. With an empty data directory, the node
+    /// A stable position in the cluster, from 1 to 999, instead of `id`. With an empty data directory, the node
     /// replaces the former node of this seat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seat: Option<u64>,
@@ -108,7 +108,7 @@ pub struct Listen {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Security {
-    /// A folder that `quorate identity` has made. Relative to the folder of the configuration file.
+    /// A directory that `quorate identity` has generated. Relative to the directory of the configuration file.
     /// Without it, connections have no encryption.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<PathBuf>,
@@ -194,12 +194,13 @@ pub struct Users {
     /// The value that tokens must have in the claim `audience_claim`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
+    /// The claim that names this service, usually `aud`.
     pub audience_claim: String,
     /// Claims that tokens must have: `NAME`, or `NAME=VALUE`.
     pub required_claims: Vec<String>,
     /// Claims that the module sees. They are stored in the log.
     pub claims: Vec<String>,
-    /// A JWK set with the provider's keys, which are not fetched then. Relative to the folder of the
+    /// A JWK set with the provider's keys, which are not fetched then. Relative to the directory of the
     /// configuration file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<PathBuf>,
@@ -215,16 +216,18 @@ pub struct Users {
 
 impl Users {
     pub fn options(&self) -> UserOptions {
-        let provider =
-            self.issuer.clone().zip(self.audience.clone()).map(|(issuer, audience)| Provider {
-                issuer,
+        let provider = match (&self.issuer, &self.audience) {
+            (Some(issuer), Some(audience)) => Some(Provider {
+                issuer: issuer.clone(),
                 issuer_aliases: self.issuer_aliases.clone(),
-                audience,
+                audience: audience.clone(),
                 audience_claim: self.audience_claim.clone(),
                 required_claims: self.required_claims.clone(),
                 claims: self.claims.clone(),
                 key_file: self.keys.clone(),
-            });
+            }),
+            _ => None,
+        };
         let limits = UserLimits {
             commands_per_second: self.commands_per_second,
             requests: self.requests_max as usize,

@@ -21,6 +21,9 @@ use quorate_storage::state::StateStore;
 use crate::health::HealthSigns;
 use crate::settings::Settings;
 
+/// The cluster id of a node that has neither formed nor joined a cluster.
+pub(crate) const NO_CLUSTER: [u8; 16] = [0; 16];
+
 /// The parts of a running node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeContext {
@@ -47,5 +50,10 @@ impl NodeContext {
     /// Returns the id of this node.
     pub(crate) fn id(&self) -> NodeId {
         self.local_node.name().node
+    }
+
+    /// Returns true if this node has formed or joined a cluster.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.local_node.cluster() != NO_CLUSTER
     }
 }

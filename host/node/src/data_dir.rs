@@ -1,4 +1,6 @@
-//! Opens the two files of a node, or refuses them.
+//! Opens the two files in a node's data directory, the log and the state, and checks that they belong together.
+//!
+//! A process that finds that the directory must not be used again leaves a *marker file* there. Later starts refuse it.
 
 use std::io;
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use quorate_storage::log::{self, Commit, CommitObserver, ExpectedIdentity, LogSt
 use quorate_storage::marker_file;
 use quorate_storage::state::StateStore;
 
+use crate::context::NO_CLUSTER;
 use crate::settings::Tuning;
 use crate::start::error::StartError;
 
@@ -91,10 +94,11 @@ pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, StartError> {
 /// # Errors
 /// If the files cannot be read, or do not belong together.
 pub(crate) async fn remove_unused(driver: &Driver, disk: &Arc<dyn Disk>) -> Result<(), StartError> {
-    if log::identity(&**disk)?.is_none_or(|identity| identity.cluster != [0; 16]) {
+    if log::identity(&**disk)?.is_none_or(|identity| identity.cluster != NO_CLUSTER) {
         return Ok(());
     }
-    let (tuning, metrics) = (Tuning::default(), Arc::new(Metrics::new()));
+    let tuning = Tuning::default();
+    let metrics = Arc::new(Metrics::new());
     let (log, state) = open(driver, disk, &ExpectedIdentity::Existing, &tuning, &metrics).await?;
     let is_unused =
         log.vote().is_none() && log.bounds().last.is_none() && state.applied().is_none();

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{
-    CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
-};
+use quorate_core::module::{CallResult, Export, Instance, Modules, WithInstances};
 use quorate_core::state::Fault;
 
 const VARIABLE: &str = "QUORATE_FAILPOINT";
@@ -43,52 +41,13 @@ pub(crate) fn add_to(modules: Arc<dyn Modules>) -> Result<Arc<dyn Modules>, Faul
     };
     tracing::warn!(value, "this node has a failpoint");
     let failpoint = Failpoint { kind, text: text.into() };
-    Ok(Arc::new(FailingModules { modules, failpoint }))
-}
-
-#[derive(Debug)]
-struct FailingModules {
-    modules: Arc<dyn Modules>,
-    failpoint: Failpoint,
-}
-
-impl Modules for FailingModules {
-    fn load(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        self.modules.load(hash, code, limits)
-    }
-
-    fn load_ahead(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        self.modules.load_ahead(hash, code, limits)
-    }
-
-    fn is_loaded(&self, hash: ModuleHash) -> bool {
-        self.modules.is_loaded(hash)
-    }
-
-    fn level_max(&self) -> u32 {
-        self.modules.level_max()
-    }
-
-    fn instantiate(
-        &self,
-        hash: ModuleHash,
-        limits: &ModuleLimits,
-    ) -> Result<Box<dyn Instance>, Fault> {
-        Ok(Box::new(FailingInstance {
-            instance: self.modules.instantiate(hash, limits)?,
-            failpoint: self.failpoint.clone(),
-        }))
-    }
+    let failing_modules = WithInstances::new(Arc::clone(&modules), move |hash, limits| {
+        let instance = modules.instantiate(hash, limits)?;
+        let failing: Box<dyn Instance> =
+            Box::new(FailingInstance { instance, failpoint: failpoint.clone() });
+        Ok(failing)
+    });
+    Ok(Arc::new(failing_modules))
 }
 
 #[derive(Debug)]

@@ -1,212 +1,219 @@
-//! The verdict on the health of this node. Metrics, `/readyz`, the status and the log all show it.
+//! Decides whether this node is healthy. Metrics, `/readyz`, the status and the log all show this one verdict.
 //!
-//! Raft remembers a leader until it elects the next one, which never happens without a majority. So the
-//! verdict comes only from recent contact.
+//! Raft remembers a leader until it elects the next one, which never happens without a majority. So the verdict does
+//! not trust that leader, and relies only on recent contact with other nodes.
+
+mod read_index;
+mod reporting;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_admin_api::Health;
 use quorate_core::query;
-use quorate_raft::NotLeader;
-use quorate_raft::network::other_cluster::Sighting;
-use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Instant;
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
+use crate::tasks::members::NOBODY;
+pub(crate) use read_index::catch_up;
+pub(crate) use reporting::report;
 
-/// Pause between two updates of the metrics.
-const UPDATE_PAUSE: Duration = Duration::from_millis(200);
-/// Interval of the warnings while a problem lasts.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
-const CATCH_UP_STEP: Duration = Duration::from_millis(10);
-
-/// Time without a majority after which requests no longer wait for one. An election, or the restart of a
-/// node, takes less. Longer election timeouts extend it.
-const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(5);
 /// A node is unhealthy if it lacks committed entries, and has applied none for this long.
 const STANDSTILL_MAX: Duration = Duration::from_secs(5);
-pub(crate) const NO_MAJORITY: &str = "no majority";
 
-/// Findings of background tasks about the health of this node.
+/// Observations that background tasks record for the verdict and the status.
 #[derive(Debug, Default)]
 pub(crate) struct HealthSigns {
     /// The members that answered when this node last asked all of them.
     pub(crate) reached: Mutex<BTreeSet<NodeId>>,
     /// The reason why this node belongs to no cluster yet.
     pub(crate) obstacle: Mutex<Option<String>>,
-    /// The last time at which a node asked this leader for each seat that is not open.
+    /// For each seat that is not open: the last time at which a node asked this leader for it.
     pub(crate) closed_seats: Mutex<BTreeMap<u64, Instant>>,
     /// The cluster has as many sessions as its limit allows.
     pub(crate) has_sessions_max: AtomicBool,
-    /// The problem of the verdict, if the node has lacked a majority for a while.
+    /// Set once the node has lacked a majority for a while. The HTTP API then refuses requests with this message.
     pub(crate) lost_majority: watch::Sender<Option<String>>,
 }
 
-/// A leader is healthy if a majority has acknowledged it within the longest election timeout. Another node
-/// must have heard the leader in this time. It must also reach a majority, because a leader without one
-/// goes on sending heartbeats.
-pub(crate) fn verdict(node: &NodeContext) -> Health {
-    let consensus = &node.consensus;
-    let age_max = node.settings.timing.election_max;
-    let leader = consensus.recent_leader(age_max);
-    let mut answering = if consensus.leadership().is_leader {
-        consensus.answering(age_max)
+/// The health of this node at one moment.
+#[derive(Debug)]
+pub(crate) struct Verdict {
+    /// The leader, if this node is part of a cluster that can serve.
+    pub(crate) leader: Option<NodeId>,
+    /// `None` if the node is healthy.
+    pub(crate) problem: Option<Problem>,
+    voters: VoterCount,
+}
+
+/// The reason why a node is unhealthy. If several apply, the verdict has the first one.
+#[derive(Debug)]
+pub(crate) enum Problem {
+    Failed,
+    NoCluster {
+        obstacle: Option<String>,
+    },
+    NoMajority(VoterCount),
+    NoLeader(VoterCount),
+    /// A consistency check has found a difference.
+    DataDiffers,
+    /// The node hears its leader, but does not catch up.
+    Standstill,
+    /// The node refuses new clients at this limit. It still leads or follows.
+    AtLimit(ClientLimit),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct VoterCount {
+    /// Includes this node, if it is a voter.
+    answering: usize,
+    all: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ClientLimit {
+    Connections,
+    Sessions,
+}
+
+/// A leader is healthy if a majority has acknowledged it within the longest election timeout. Any other node must have
+/// heard the leader within that time. It must also reach a majority itself, because a leader that has lost its majority
+/// keeps sending heartbeats.
+pub(crate) fn verdict(node: &NodeContext) -> Verdict {
+    let leader = node.consensus.recent_leader(node.settings.timing.election_max);
+    let answering = answering_members(node, leader);
+    let voters = node.consensus.status().voters;
+    let all_voters = voters.all();
+    let count = VoterCount {
+        answering: all_voters.intersection(&answering).count(),
+        all: all_voters.len(),
+    };
+    let has_majority = voters.is_quorum(|voter| answering.contains(voter));
+    if has_majority {
+        // `report` would clear this only in its next round. A node that has said "ready" must accept requests at once.
+        node.health_signs.lost_majority.send_if_modified(|message| message.take().is_some());
+    }
+
+    let cannot_serve = |problem| Verdict { leader: None, problem: Some(problem), voters: count };
+    if node.failure.get().is_some() {
+        return cannot_serve(Problem::Failed);
+    }
+    if voters.is_empty() {
+        let obstacle = node.health_signs.obstacle.lock().clone();
+        return cannot_serve(Problem::NoCluster { obstacle });
+    }
+    if !has_majority {
+        return cannot_serve(Problem::NoMajority(count));
+    }
+    if leader.is_none() {
+        return cannot_serve(Problem::NoLeader(count));
+    }
+    if node.apply_status.consistency_checks().forbids_serving() {
+        return cannot_serve(Problem::DataDiffers);
+    }
+
+    // The cluster can serve, so the verdict names the leader even if this node has a problem.
+    let problem = if node.apply_status.standstill(node.driver.now()) >= STANDSTILL_MAX {
+        Some(Problem::Standstill)
+    } else {
+        reached_client_limit(node).map(Problem::AtLimit)
+    };
+    Verdict { leader, problem, voters: count }
+}
+
+/// Returns this node, and the members with which it has had recent contact.
+fn answering_members(node: &NodeContext, recent_leader: Option<NodeId>) -> BTreeSet<NodeId> {
+    let mut answering = if node.consensus.leadership().is_leader {
+        node.consensus.answering(node.settings.timing.election_max)
     } else {
         node.health_signs.reached.lock().clone()
     };
-    answering.extend(leader.into_iter().chain([node.id()]));
-    let voters = consensus.status().voters;
-    let all = voters.all();
-    let voters_answering = all.intersection(&answering).count();
-    let count = format!("{voters_answering} of {} voters answer", all.len());
-    let has_majority = voters.is_quorum(|voter| answering.contains(voter));
-    if has_majority {
-        // A node that has said "ready" must not go on refusing requests until the next report.
-        node.health_signs.lost_majority.send_if_modified(|problem| problem.take().is_some());
+    answering.insert(node.id());
+    if let Some(leader) = recent_leader {
+        answering.insert(leader);
     }
-
-    let problem = if node.failure.get().is_some() {
-        Some("the node has failed".to_owned())
-    } else if voters.is_empty() {
-        let obstacle = node.health_signs.obstacle.lock().clone();
-        let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
-        Some(format!("{}{obstacle}", Health::NO_CLUSTER))
-    } else if !has_majority {
-        Some(format!("{NO_MAJORITY}: {count}"))
-    } else if leader.is_none() {
-        Some(format!("no contact with a leader, although {count}"))
-    } else if node.apply_status.consistency_checks().forbids_serving() {
-        Some("the data of the nodes differs".to_owned())
-    } else {
-        None
-    };
-    let leader = leader.filter(|_| problem.is_none());
-    let problem = problem.or_else(|| standstill(node));
-    let problem = problem.or_else(|| refusal_of_clients(node).map(str::to_owned));
-    Health { leader, problem, voters: all.len(), voters_answering }
+    answering
 }
 
-/// Returns the problem of a follower that hears its leader, but does not catch up.
-fn standstill(node: &NodeContext) -> Option<String> {
-    if node.apply_status.standstill(node.driver.now()) < STANDSTILL_MAX {
-        return None;
-    }
-    let seconds = STANDSTILL_MAX.as_secs();
-    Some(format!("the node lacks committed entries, and has applied none for {seconds} s"))
-}
-
-/// Returns the limit at which this node refuses new clients. It still leads or follows then.
-fn refusal_of_clients(node: &NodeContext) -> Option<&'static str> {
+/// Returns the limit because of which this node refuses new clients, if there is one.
+fn reached_client_limit(node: &NodeContext) -> Option<ClientLimit> {
     if node.client_socket.is_full() {
-        return Some(
-            "new clients are refused: the client port has `gateway.connections-max` connections",
-        );
+        return Some(ClientLimit::Connections);
     }
     let has_sessions_max = node.health_signs.has_sessions_max.load(Ordering::Relaxed);
-    (has_sessions_max && node.consensus.leadership().is_leader)
-        .then_some("new clients are refused: the cluster has `sessions-max` sessions")
+    if has_sessions_max && node.consensus.leadership().is_leader {
+        return Some(ClientLimit::Sessions);
+    }
+    None
 }
 
-/// Returns the reason if this node lacks a vote that it should have. Until it has the vote, no other voter
-/// may be stopped. A spare node needs none.
+/// Returns the reason if this node should have a vote, but has none. Until it has its vote, no other voter may be
+/// stopped. A spare node needs no vote.
 pub(crate) fn missing_vote(node: &NodeContext) -> Option<String> {
     let voters = node.consensus.status().voters;
     if voters.contains(node.id()) && !voters.is_joint() {
         return None;
     }
     let plan = query::membership_plan(&*node.state.view()).ok().flatten();
-    match plan.and_then(|plan| Some(plan.members.get(&node.id())?.replaces)) {
-        Some(0) => None,
+    let planned = plan.as_ref().and_then(|plan| plan.members.get(&node.id()));
+    match planned.map(|planned| planned.replaces) {
+        Some(NOBODY) => None,
         Some(former) => Some(format!("the node replaces node {former}, and has no vote yet")),
         None => Some("the node has no vote".to_owned()),
     }
 }
 
-/// Waits until this node has applied every command that was acknowledged before the call, as a query does.
-///
-/// # Errors
-/// If no majority confirms a leader, or this node is too far behind. Names the leader if it is another node.
-pub(crate) async fn catch_up(node: &NodeContext) -> Result<(), NotLeader> {
-    let NodeContext { consensus, driver, state, local_node, transport, .. } = node;
-    let unconfirmed = || NotLeader { leader: None, admin: None };
-    let leader = verdict(node).leader.ok_or_else(unconfirmed)?;
-    let caught_up = async {
-        if leader == node.id() {
-            return consensus.read_index().await.ok();
+impl From<Verdict> for Health {
+    fn from(verdict: Verdict) -> Self {
+        let obstacle = match &verdict.problem {
+            Some(Problem::NoCluster { obstacle }) => obstacle.clone(),
+            _ => None,
+        };
+        Self {
+            leader: verdict.leader,
+            problem: verdict.problem.map(|problem| problem.to_string()),
+            obstacle,
+            voters: verdict.voters.all,
+            voters_answering: verdict.voters.answering,
         }
-        let member = consensus.members().remove(&leader)?;
-        let index = ask_read_index(local_node, &**transport, leader, &member).await.ok()?;
-        while state.applied().is_none_or(|applied| applied.index < index) {
-            driver.sleep(CATCH_UP_STEP).await;
-        }
-        Some(())
-    };
-    let caught_up = tokio::select! {
-        caught_up = caught_up => caught_up,
-        () = driver.sleep(CATCH_UP_TIME_MAX) => None,
-    };
-    caught_up.ok_or_else(|| consensus.not_leader())
-}
-
-/// Shows the verdict in the metrics and in the log, and passes it to the HTTP API. Never waits for the disk.
-pub(crate) async fn report(node: NodeContext) {
-    let (mut last, mut since, mut warned_at) = (None, node.driver.now(), None);
-    let majority_wait = MAJORITY_WAIT_MIN.max(2 * node.settings.timing.election_max);
-    let mut majority_seen_at = since;
-    loop {
-        let (health, now) = (verdict(&node), node.driver.now());
-        update_metrics(&node, &health);
-        let Health { leader, problem, voters, voters_answering } = health;
-        let no_majority = problem.clone().filter(|problem| problem.starts_with(NO_MAJORITY));
-        if no_majority.is_none() {
-            majority_seen_at = now;
-        }
-        let is_lost = now.saturating_duration_since(majority_seen_at) >= majority_wait;
-        node.health_signs.lost_majority.send_replace(no_majority.filter(|_| is_lost));
-        let count = format!("{voters_answering} of {voters} voters answer");
-        let lacks_voter = leader == Some(node.id()) && voters_answering < voters;
-        let warning = problem.or_else(|| lacks_voter.then(|| format!("only {count}")));
-        if warning != last {
-            (last, since) = (warning, now);
-        }
-        match &last {
-            // An election or a restart is no reason for a warning.
-            Some(_) if now.saturating_duration_since(since) < node.settings.timing.election_max => {
-            }
-            Some(warning) => {
-                let is_due =
-                    |at| at < since || now.saturating_duration_since(at) >= WARNING_INTERVAL;
-                if warned_at.is_none_or(is_due) {
-                    tracing::warn!("{warning}; see `quorate explain cluster-unhealthy`");
-                    warned_at = Some(now);
-                }
-            }
-            None if warned_at.take().is_some() => tracing::info!("healthy again: {count}"),
-            None => {}
-        }
-        node.driver.sleep(UPDATE_PAUSE).await;
     }
 }
 
-fn update_metrics(node: &NodeContext, health: &Health) {
-    let metrics = &node.metrics;
-    metrics.has_leader.set(health.leader.is_some().into());
-    metrics.is_leader.set((health.leader == Some(node.id())).into());
-    metrics.voters.set(health.voters as i64);
-    metrics.voters_answering.set(health.voters_answering as i64);
-    // The cluster calls the former self of a wiped seat until the seat has healed.
-    let is_healing = |it: &Sighting| {
-        node.settings.seat.is_some() && matches!(it, Sighting::CalledWithoutData { .. })
-    };
-    let sighting = node.other_cluster.recent(node.driver.now());
-    metrics.other_cluster.set(sighting.is_some_and(|it| !is_healing(&it)).into());
-    metrics.refuses_clients.set(refusal_of_clients(node).is_some().into());
-    metrics.disk_low.set(node.reserve.is_low().into());
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed => f.write_str("the node has failed"),
+            Self::NoCluster { obstacle: None } => {
+                f.write_str("the node is not part of a cluster yet")
+            }
+            // CLIs of 0.1.3 find the obstacle by the words before it, so these words must stay.
+            Self::NoCluster { obstacle: Some(obstacle) } => {
+                write!(f, "the node is not part of a cluster yet: {obstacle}")
+            }
+            Self::NoMajority(count) => write!(f, "no majority: {count}"),
+            Self::NoLeader(count) => write!(f, "no contact with a leader, although {count}"),
+            Self::DataDiffers => f.write_str("the data of the nodes differs"),
+            Self::Standstill => {
+                let seconds = STANDSTILL_MAX.as_secs();
+                write!(f, "the node lacks committed entries, and has applied none for {seconds} s")
+            }
+            Self::AtLimit(ClientLimit::Connections) => f.write_str(
+                "new clients are refused: the client port has `gateway.connections-max` connections",
+            ),
+            Self::AtLimit(ClientLimit::Sessions) => {
+                f.write_str("new clients are refused: the cluster has `sessions-max` sessions")
+            }
+        }
+    }
+}
+
+impl fmt::Display for VoterCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} voters answer", self.answering, self.all)
+    }
 }

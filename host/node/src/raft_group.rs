@@ -106,7 +106,7 @@ impl RaftGroup {
             announced: peers.announced.clone(),
             acknowledged: peers.acknowledged,
             committed_earlier: Arc::default(),
-            watched: Default::default(),
+            silence: Default::default(),
             is_drained: Arc::default(),
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
@@ -231,7 +231,7 @@ impl RaftGroup {
 
     /// Returns the verdict on the health of this node, from its recent contacts.
     pub fn health(&self) -> Health {
-        health::verdict(&self.node)
+        health::verdict(&self.node).into()
     }
 
     /// Returns the problem of the verdict while this node has lacked a majority for longer than an election takes.
@@ -404,6 +404,7 @@ impl RaftGroup {
     }
 }
 
+/// Also returns the task that runs the live queries.
 fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture<'static, ()>) {
     let deps = LiveQueryDeps {
         driver: node.driver.clone(),
@@ -420,10 +421,13 @@ fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture
     LiveQueries::new(deps, Box::new(catch_up))
 }
 
+/// Returns the service that answers the calls of other nodes.
 fn peer_service(members: &Members, formation: Formation, loader: Loader) -> PeerService {
     let node = &members.node;
     let settings = &node.settings;
-    let (adding, seating, genesis) = (members.clone(), members.clone(), formation.genesis_hash);
+    let members_for_joins = members.clone();
+    let members_for_seats = members.clone();
+    let genesis = formation.genesis_hash;
     PeerService::new(PeerServiceDeps {
         consensus: node.consensus.clone(),
         local_node: node.local_node.clone(),
@@ -435,16 +439,18 @@ fn peer_service(members: &Members, formation: Formation, loader: Loader) -> Peer
         modules: Arc::clone(&node.modules),
         module_readiness: Arc::new(move |hash| loader.readiness(hash)),
         add_member: Arc::new(move |request| {
-            let members = adding.clone();
+            let members = members_for_joins.clone();
             Box::pin(async move { members.add(request).await })
         }),
         take_seat: Arc::new(move |request| {
-            let members = seating.clone();
+            let members = members_for_seats.clone();
             Box::pin(async move { members.seat(request).await })
         }),
         form: Arc::new(move || {
             let formation = formation.clone();
-            Box::pin(async move { formation.obey().await.map_err(|obstacle| obstacle.to_string()) })
+            Box::pin(async move {
+                formation.form_on_command().await.map_err(|obstacle| obstacle.to_string())
+            })
         }),
         may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),

@@ -17,8 +17,8 @@ use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
+use module_times::ModuleTimer;
 pub use module_times::ModuleTimes;
-use module_times::TimedModules;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, observe};
 use quorate_storage::LogPosition;
@@ -146,7 +146,8 @@ impl Applier {
         if let Some(watch) = &watch {
             view = watch.reading(view);
         }
-        let modules = TimedModules::new(&*self.modules, &self.driver);
+        let timer = ModuleTimer::default();
+        let modules = timer.wrap(&*self.modules, &self.driver);
         let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
         // Release the view before the commit. Otherwise the memtable would keep the old values.
         drop(view);
@@ -164,7 +165,7 @@ impl Applier {
             applied: Arc::new(applied),
             began,
             ended,
-            module_times: modules.into_times(),
+            module_times: timer.take_times(),
         })
     }
 
@@ -186,7 +187,8 @@ impl Applier {
         membership: Option<Membership>,
     ) {
         let collectors = self.apply_status.changed_keys().each_ref();
-        let _committing = collectors.map(|it| it.record(position.index, writes.keys()));
+        let _committing =
+            collectors.map(|collector| collector.record(position.index, writes.keys()));
         self.state.commit(position, writes, membership);
     }
 

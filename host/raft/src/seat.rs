@@ -1,4 +1,4 @@
-//! A seat is a stable place in a cluster, such as "pod 2". Its node gets another id with each new data
+//! A seat is a stable slot in a cluster, such as "pod 2". Its node gets a new id with each new data
 //! directory: seat 2 has the ids 2, 1002, 2002 and so on. So the seat of an id is known without any state.
 
 use super::types::NodeId;

@@ -162,15 +162,16 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-/// A command or query of the module.
+/// The labels that identify one command or query of the module.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Function {
     /// `command` or `query`.
     pub kind: Slug,
-    /// A name of the schema. Never a text that a caller has chosen.
+    /// A name from the module's schema. It is never a string that a caller has chosen.
     pub function: String,
 }
 
+/// The labels of [`Function`], and one for the outcome of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct FunctionOutcome {
     pub kind: Slug,
@@ -179,7 +180,7 @@ pub struct FunctionOutcome {
     pub outcome: Slug,
 }
 
-/// The end of a call of a command or query.
+/// The way in which a call of a command or query ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallOutcome {
     Success,
@@ -188,7 +189,7 @@ pub enum CallOutcome {
 }
 
 impl Function {
-    /// Returns the labels for each [`CallOutcome`], in its order.
+    /// Returns the labels for each [`CallOutcome`], in the order of its variants.
     fn with_outcomes(&self) -> [FunctionOutcome; 3] {
         ["success", "application-error", "trapped"].map(|outcome| FunctionOutcome {
             kind: self.kind,
@@ -198,10 +199,11 @@ impl Function {
     }
 }
 
-/// The series of one command or query. Counting needs no search by labels.
+/// The time series of one command or query. They are looked up once, so that counting a call needs no lookup.
 #[derive(Debug)]
 pub struct FunctionSeries {
     pub label: Function,
+    /// Indexed by [`CallOutcome`].
     calls: [Counter; 3],
     duration: Histogram,
 }
@@ -429,7 +431,8 @@ impl Metrics {
     pub fn encode_classic(&self) -> String {
         let text = self.encode();
         let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        let counters: Vec<&str> = declared.filter_map(|it| it.strip_suffix(" counter")).collect();
+        let counters: Vec<&str> =
+            declared.filter_map(|declaration| declaration.strip_suffix(" counter")).collect();
         let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "EOF"] => String::new(),
             ["#", keyword, "quorate_build", rest] => {
@@ -461,7 +464,8 @@ impl Metrics {
     /// Returns the series of a command or query. New ones begin at zero.
     pub fn function(&self, kind: &'static str, name: &str) -> FunctionSeries {
         let label = Function { kind: Slug(kind), function: name.to_owned() };
-        let calls = label.with_outcomes().map(|it| self.function_calls.get_or_create(&it).clone());
+        let calls =
+            label.with_outcomes().map(|labels| self.function_calls.get_or_create(&labels).clone());
         let duration = self.function_duration.get_or_create(&label).clone();
         FunctionSeries { label, calls, duration }
     }

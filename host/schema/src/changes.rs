@@ -1,26 +1,32 @@
-//! Changes between two versions of a module that clients notice.
+//! Finds the changes between two versions of a module that clients notice.
 //!
-//! A new module must accept all that clients send to the old one, and may return only what the
-//! clients of the old one understand. Clients use JSON or the module's codec, so both must fit. The
-//! schemas are compared ([`comparison`]), and examples are tried on the code ([`trial`]).
+//! The new module must accept everything that clients send to the old one, and may return only what
+//! the clients of the old one understand. So each payload is checked in the [`direction`] in which it
+//! travels. Clients use JSON or the module's codec, so both encodings must stay compatible.
+//!
+//! There are two sources of evidence. [`comparison`] compares the types in the two schemas. [`trial`]
+//! runs examples through the code of both modules, which shows what a schema leaves out.
 
+mod access;
 mod comparison;
+mod direction;
 pub(crate) mod examples;
+mod fingerprint;
 mod services;
 mod trial;
 
 use std::fmt;
 
+use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use self::comparison::{Comparison, Problem, breaks};
+use self::comparison::{Comparison, Reader};
+use self::direction::Direction;
 pub use self::trial::Converter;
-use self::trial::Trial;
-use crate::types::{is_open_to_users, is_public};
-use crate::{Kind, Operation, Schema, Type};
+use crate::payload_kind::CALL_KINDS;
+use crate::{Schema, Type, compat};
 
-/// Effect of a change on clients of the old module.
+/// Effect of a change on the clients of the old module. The worst effect sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Impact {
@@ -31,19 +37,24 @@ pub enum Impact {
     Safe,
 }
 
-/// A change that clients notice.
+/// A change that clients notice. The admin API and the CLI show it in this JSON form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct Change {
     pub impact: Impact,
-    /// The place, such as `command set`.
+    /// The part of the interface that has changed, such as `command set`.
     pub place: String,
+    /// Continues the sentence that `place` begins, such as `is gone`.
     pub text: String,
+    /// `None` only in a change that comes from a node of release 0.1.3 or older.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    opens_access: Option<bool>,
 }
 
 impl Change {
     /// Returns true if more callers reach a function than before.
     pub fn opens_access(&self) -> bool {
-        self.impact == Impact::Safe && self.text.contains("open to ")
+        self.opens_access.unwrap_or_else(|| compat::text_opens_access(self))
     }
 }
 
@@ -64,7 +75,8 @@ pub struct Interface<'a> {
     /// Name of the codec in the manifest.
     pub codec: &'a str,
     pub schema: Option<&'a Schema>,
-    /// Without the code, only declared aliases count, and a binary codec allows fewer changes.
+    /// Runs the module's code. Without it, only declared aliases count, and a binary codec allows
+    /// fewer changes.
     pub converter: Option<&'a dyn Converter>,
 }
 
@@ -75,261 +87,112 @@ impl fmt::Debug for Interface<'_> {
 }
 
 impl Interface<'_> {
-    /// Returns the changes from this version to `new`, the worst first. Without both schemas, only
-    /// the codecs are compared.
+    /// Returns the changes from this version to `new`, the worst first. Unless both versions have a
+    /// schema, only the codecs are compared.
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
         if self.codec != new.codec {
-            changes.add("codec", "", breaks(format!("is {} instead of {}", new.codec, self.codec)));
+            let text = format!("is {} instead of {}", new.codec, self.codec);
+            changes.add("codec", "", Finding::breaks(text));
         }
         if let (Some(old_schema), Some(new_schema)) = (self.schema, new.schema) {
             let is_binary = self.codec == new.codec && self.codec != "json";
-            let direction = |sender, receiver, converters, is_sent_by_client| Direction {
-                sender,
-                receiver,
-                converters,
+            let to_module = Direction {
+                sender: old_schema,
+                receiver: new_schema,
+                sender_code: self.converter,
+                receiver_code: new.converter,
                 is_binary,
-                comparison: Comparison::new(sender, receiver, is_sent_by_client),
+                comparison: Comparison::new(old_schema, new_schema, Reader::Module),
             };
-            let up = direction(old_schema, new_schema, self.converter.zip(new.converter), true);
-            let down = direction(new_schema, old_schema, new.converter.zip(self.converter), false);
-            for kind in [Kind::Command, Kind::Query] {
-                let operations = up.payloads(kind, &mut changes);
-                down.results(kind, &operations, &mut changes);
+            let to_clients = Direction {
+                sender: new_schema,
+                receiver: old_schema,
+                sender_code: new.converter,
+                receiver_code: self.converter,
+                is_binary,
+                comparison: Comparison::new(new_schema, old_schema, Reader::Client),
+            };
+            for kind in CALL_KINDS {
+                let calls = to_module.compare_payloads(kind, &mut changes);
+                to_clients.compare_results(kind, &calls, &mut changes);
             }
-            down.payloads(Kind::Request, &mut changes);
-            down.errors(&mut changes);
-            services::messages(old_schema, new_schema, &mut changes);
-            for (name, old) in &old_schema.jobs {
-                let Some(new) = new_schema.jobs.get(name) else {
-                    changes.add("jobs", name, breaks("are gone"));
-                    continue;
-                };
-                changes.add("jobs", name, down.comparison.problem(&new.payload, &old.payload));
-                // A module without a result ignores that of the worker.
-                let problem = up.comparison.problem(&old.result, &new.result);
-                changes.add("result of", name, problem.filter(|_| new.result != Type::Null));
-            }
+            to_clients.compare_payloads(PayloadKind::Request, &mut changes);
+            to_clients.compare_errors(&mut changes);
+            services::compare_messages(old_schema, new_schema, &mut changes);
+            compare_jobs(&to_module, &to_clients, &mut changes);
         }
-        changes.0.sort_by_key(|change| change.impact);
-        changes.0
+        changes.list.sort_by_key(|change| change.impact);
+        changes.list
     }
 }
 
+/// Workers are clients too. They receive the payloads of jobs, and send the results.
+fn compare_jobs<'a>(to_module: &Direction<'a>, to_clients: &Direction<'a>, changes: &mut Changes) {
+    let old_schema = to_module.sender;
+    let new_schema = to_module.receiver;
+    for (name, old) in &old_schema.jobs {
+        let Some(new) = new_schema.jobs.get(name) else {
+            changes.add("jobs", name, Finding::breaks("are gone"));
+            continue;
+        };
+        changes.add("jobs", name, to_clients.comparison.check(&new.payload, &old.payload));
+        // A module that expects no result ignores the worker's result.
+        if new.result != Type::Null {
+            changes.add("result of", name, to_module.comparison.check(&old.result, &new.result));
+        }
+    }
+}
+
+/// The result of one check. It becomes a [`Change`] together with the name of the part that was checked.
+struct Finding {
+    impact: Impact,
+    text: String,
+    opens_access: bool,
+}
+
+impl Finding {
+    fn new(impact: Impact, text: impl Into<String>) -> Self {
+        Self { impact, text: text.into(), opens_access: false }
+    }
+
+    fn breaks(text: impl Into<String>) -> Self {
+        Self::new(Impact::Breaks, text)
+    }
+
+    fn may_break(text: impl Into<String>) -> Self {
+        Self::new(Impact::MayBreak, text)
+    }
+
+    fn safe(text: impl Into<String>) -> Self {
+        Self::new(Impact::Safe, text)
+    }
+
+    /// Returns the same finding, with `prefix` before its text.
+    fn with_prefix(self, prefix: &str) -> Self {
+        Self { text: format!("{prefix}{}", self.text), ..self }
+    }
+
+    /// Returns the finding with the worse impact, or the first one if the impacts are equal.
+    fn worse(first: Option<Self>, second: Option<Self>) -> Option<Self> {
+        [first, second].into_iter().flatten().min_by_key(|finding| finding.impact)
+    }
+}
+
+/// The changes that the checks have found so far.
 #[derive(Default)]
-struct Changes(Vec<Change>);
+struct Changes {
+    list: Vec<Change>,
+}
 
 impl Changes {
-    fn add(&mut self, noun: &str, name: &str, problem: Option<Problem>) {
+    /// Adds a finding, if there is one, for a part such as the `command` with the name `set`. The
+    /// name is empty for a part that has none.
+    fn add(&mut self, noun: &str, name: &str, finding: impl Into<Option<Finding>>) {
+        let Some(Finding { impact, text, opens_access }) = finding.into() else { return };
         let place = format!("{noun} {name}").trim_end().to_owned();
-        self.0.extend(problem.map(|Problem { impact, text }| Change { impact, place, text }));
+        self.list.push(Change { impact, place, text, opens_access: Some(opens_access) });
     }
-}
-
-fn note(impact: Impact, text: impl Into<String>) -> Option<Problem> {
-    Some(Problem { impact, text: text.into() })
-}
-
-/// Compares who may call the old and the new form of a command or query.
-fn access(schemas: [&Value; 2]) -> Option<Problem> {
-    if schemas.map(|schema| schema["x-clients"] == false) == [false, true] {
-        return breaks("is no longer open to clients");
-    }
-    match (schemas.map(is_open_to_users), schemas.map(is_public)) {
-        (_, [false, true]) => note(Impact::Safe, "is now open to visitors"),
-        ([true, false], _) => breaks("is no longer open to users"),
-        (_, [true, false]) => breaks("is no longer open to visitors"),
-        ([false, true], _) => note(Impact::Safe, "is now open to users"),
-        _ => None,
-    }
-}
-
-/// Describes a new command or query, if others than clients may call it.
-fn new_access(schema: &Value) -> Option<Problem> {
-    if is_public(schema) {
-        return note(Impact::Safe, "is new, and open to visitors");
-    }
-    note(Impact::Safe, "is new, and open to users").filter(|_| is_open_to_users(schema))
-}
-
-/// The payloads that one version sends, and the other one must understand. The old version stands for
-/// its clients.
-struct Direction<'a> {
-    sender: &'a Schema,
-    receiver: &'a Schema,
-    /// Those of the sender and of the receiver.
-    converters: Option<(&'a dyn Converter, &'a dyn Converter)>,
-    /// Both have the same codec, and it is not JSON.
-    is_binary: bool,
-    comparison: Comparison<'a>,
-}
-
-impl<'a> Direction<'a> {
-    /// Compares one kind of payload. Returns each variant of the sender with that of the receiver.
-    fn payloads(&self, kind: Kind, changes: &mut Changes) -> Vec<(Operation<'a>, Operation<'a>)> {
-        let (sent, received) = (kind.of(self.sender), kind.of(self.receiver));
-        let sent_variants = self.sender.operations(sent);
-        let received_variants = self.receiver.operations(received);
-        let noun = kind.name();
-        if sent_variants.is_empty() || received_variants.is_empty() {
-            let schemas = [self.sender, self.receiver].map(|schema| &schema.document[noun]);
-            let trial = self.trial(kind, schemas[0]);
-            let problem = self.judge(kind, self.comparison.problem(sent, received), &trial);
-            changes.add(noun, "", worse(problem, self.untried(&trial, schemas, true)));
-            changes.add(noun, "", access(schemas));
-            for variant in received_variants.iter().filter(|_| kind.is_sent_by_client()) {
-                changes.add(noun, variant.name, new_access(&variant.variant.schema));
-            }
-            return Vec::new();
-        }
-        let mut pairs = Vec::new();
-        for (position, variant) in sent_variants.into_iter().enumerate() {
-            let trial = self.trial(kind, &variant.variant.schema);
-            let find = |name: &str| received_variants.iter().position(|it| it.name == name);
-            let renamed = || {
-                let declared = received_variants.iter().position(|it| it.has_name(variant.name));
-                declared
-                    .or_else(|| find(trial.name.as_deref()?))
-                    .filter(|_| kind.is_sent_by_client())
-            };
-            let Some(at) = find(variant.name).or_else(renamed) else {
-                changes.add(noun, variant.name, self.unknown(kind, position, &trial));
-                continue;
-            };
-            let known = received_variants[at];
-            let problem = match (variant.argument, known.argument) {
-                (None, None) => None,
-                (Some(sent), Some(received)) => self.comparison.problem(sent, received),
-                _ => breaks("has another form"),
-            };
-            let schemas = [&variant.variant.schema, &known.variant.schema];
-            let untried = self.untried(&trial, schemas, at == position);
-            let problem = worse(self.judge(kind, problem, &trial), untried);
-            let renamed = note(Impact::Safe, format!("is an old name of `{}`", known.name));
-            let renamed = renamed.filter(|_| known.name != variant.name);
-            changes.add(noun, variant.name, problem.or(renamed));
-            changes.add(noun, variant.name, access(schemas));
-            for alias in variant.variant.aliases.iter().filter(|it| !known.has_name(it)) {
-                let is_gone = breaks(format!("is no longer an old name of `{}`", known.name));
-                changes.add(noun, alias, is_gone.filter(|_| kind.is_sent_by_client()));
-            }
-            pairs.push((variant, known));
-        }
-        for variant in received_variants.iter().filter(|_| kind.is_sent_by_client()) {
-            if !pairs.iter().any(|(_, known)| known.name == variant.name) {
-                let access = new_access(&variant.variant.schema);
-                changes.add(noun, variant.name, access.or_else(|| note(Impact::Safe, "is new")));
-            }
-        }
-        pairs
-    }
-
-    /// Returns the problem with a variant of the sender that the receiver does not know.
-    fn unknown(&self, kind: Kind, position: usize, trial: &Trial) -> Option<Problem> {
-        if kind.is_sent_by_client() {
-            // With an alias, the module knows the name, and has another reason.
-            let reason = trial.refusal.as_ref().filter(|it| !it.contains("unknown variant"));
-            return breaks(
-                reason.map_or_else(|| "is gone".into(), |it| format!("is refused: {it}")),
-            );
-        }
-        let is_inserted = position < self.receiver.operations(kind.of(self.receiver)).len();
-        match &trial.misreading {
-            Some(text) => breaks(text),
-            None if self.is_binary && trial.tried == 0 && is_inserted => breaks(UNTRIED),
-            None => note(Impact::MayBreak, "is new"),
-        }
-    }
-
-    /// Corrects the `problem` that the schemas show by what the code does.
-    fn judge(&self, kind: Kind, problem: Option<Problem>, trial: &Trial) -> Option<Problem> {
-        let (is_sent, refusal) = (kind.is_sent_by_client(), trial.refusal.as_ref());
-        let loss = trial.loss.as_ref().filter(|_| is_sent);
-        // Aliases of fields and of inner variants look like a break in the schemas.
-        let is_understood = trial.is_complete && !trial.exceeds_schema;
-        let problem = if is_sent && is_understood && refusal.or(loss).is_none() {
-            None
-        } else {
-            problem
-                .or_else(|| breaks(format!("is refused: {}", refusal?)))
-                .or_else(|| breaks(loss?))
-        };
-        worse(problem, trial.misreading.as_ref().and_then(breaks))
-    }
-
-    /// With a binary codec, a type that examples do not cover must stay as it is, and where it is.
-    fn untried(&self, trial: &Trial, schemas: [&Value; 2], is_in_place: bool) -> Option<Problem> {
-        if !self.is_binary || trial.is_complete {
-            return None;
-        }
-        let is_same = self.sender.expanded(schemas[0]) == self.receiver.expanded(schemas[1]);
-        breaks(UNTRIED).filter(|_| !is_same || (trial.tried == 0 && !is_in_place))
-    }
-
-    /// Compares the results of commands or queries. `operations` has the old and the new form of each.
-    fn results(
-        &self,
-        kind: Kind,
-        operations: &[(Operation<'a>, Operation<'a>)],
-        changes: &mut Changes,
-    ) {
-        let (new, old) = (self.sender, self.receiver);
-        let has_own = |schema: &Schema| schema.results.keys().any(|(of, _)| *of == kind);
-        let is_by_operation = !operations.is_empty() && (has_own(old) || has_own(new));
-        if !is_by_operation {
-            self.payloads(kind.result(), changes);
-        }
-        for (was, is) in operations {
-            let problem = if is_by_operation {
-                let problem = self.comparison.problem(new.result(kind, is), old.result(kind, was));
-                problem.map(|it| Problem { text: format!("result {}", it.text), ..it })
-            } else {
-                other_variant(old.result_of(was, kind.result().of(old)), new, kind, is)
-            };
-            changes.add(kind.name(), was.name, problem);
-        }
-    }
-
-    /// Clients know an error by its code or by its name. They handle unknown errors as plain ones.
-    fn errors(&self, changes: &mut Changes) {
-        for error in &self.sender.errors {
-            let mut known = self.receiver.errors.iter();
-            let by_name = known.clone().find(|old| old.name == error.name);
-            let problem = match by_name.or_else(|| known.find(|old| old.code == error.code)) {
-                None => note(Impact::Safe, "is new"),
-                Some(old) if old.name != error.name => {
-                    breaks(format!("has the code of `{}`", old.name))
-                }
-                Some(old) if old.code != error.code => {
-                    breaks(format!("has the code {} instead of {}", error.code, old.code))
-                }
-                Some(old) => self.comparison.problem(&error.fields, &old.fields),
-            };
-            changes.add("error", &error.name, problem);
-        }
-    }
-}
-
-const UNTRIED: &str = "may have another encoding, and could not be tried";
-
-/// A generated client fails if a result is not the variant that it expects (`x-returns`).
-fn other_variant(
-    expected: Option<Operation<'_>>,
-    new: &Schema,
-    kind: Kind,
-    operation: &Operation<'_>,
-) -> Option<Problem> {
-    let (expected, results) = (expected?.name, kind.result().of(new));
-    let is_kept = match new.result_of(operation, results) {
-        Some(result) => result.name == expected,
-        None => new.operations(results).iter().any(|result| result.name == expected),
-    };
-    breaks(format!("does not return `{expected}` any more")).filter(|_| !is_kept)
-}
-
-/// Prefers the first of two problems with the same impact.
-fn worse(one: Option<Problem>, other: Option<Problem>) -> Option<Problem> {
-    comparison::worst(one.into_iter().chain(other))
 }
 
 #[cfg(test)]

@@ -1,36 +1,46 @@
-//! Finds the command or query that a payload calls, without decoding the payload.
+//! Finds the name of the command or query in a payload, without decoding the payload. Metrics use this
+//! to count the calls of each function.
 //!
-//! JSON begins with the name. A binary codec begins with a tag, which the schema does not state. So the module
-//! encodes examples of each function once, and their first bytes show the tags.
+//! A payload in JSON begins with the name. A payload in a binary codec begins with a tag, which the
+//! schema does not state. So the module encodes examples of each function once, and their first bytes
+//! show the tags.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
+use quorate_core::module::PayloadKind;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::changes::examples::Examples;
-use crate::{Kind, Operation, Schema};
+use crate::{Operation, Schema};
 
-/// Start of the name of a worker's report. The name of the jobs follows. Reports are JSON with any codec.
+/// A worker reports on a job with a command whose name is this prefix and the name of the jobs. Such
+/// a report is JSON, whatever codec the module has.
 const REPORT_PREFIX: &str = "quorate.jobs.";
-/// A name is searched in this many bytes at the start of a payload.
+/// A name must lie within this many bytes at the start of a payload.
 const HEAD_BYTES_MAX: usize = 1024;
 const TAG_BYTES_MAX: usize = 4;
 const EXAMPLES_PER_FUNCTION: usize = 16;
+
+/// The encoded examples of one function.
+type ExamplePayloads = Vec<Vec<u8>>;
 
 /// The names of the commands of a module, or of its queries.
 #[derive(Debug, Default)]
 pub struct FunctionNames {
     names: Vec<String>,
-    /// Positions in `names` for payloads in JSON. Also has the aliases.
+    /// The position in `names` for each name and alias in JSON.
     by_name: HashMap<String, usize>,
     tags: Tags,
 }
 
-/// The first bytes of the payloads of each function, with a binary codec.
+/// The first bytes of each function's payloads in a binary codec.
 #[derive(Debug, Default)]
 struct Tags {
+    /// Length of a tag.
     bytes: usize,
+    /// The position in [`FunctionNames::names`] for each tag.
     positions: HashMap<Vec<u8>, usize>,
 }
 
@@ -39,43 +49,50 @@ struct Tags {
 struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl FunctionNames {
-    /// `codec` is that of the manifest. `encode` converts JSON to a payload, and returns `None` if the module
-    /// refuses the JSON. It is called only for a binary codec.
+    /// Learns to recognise the functions of one kind. `codec` is the name in the module's manifest.
+    ///
+    /// `encode` converts JSON to a payload, and returns `None` if the module refuses the JSON. It is
+    /// called only for a binary codec.
     ///
     /// # Errors
     /// The first error of `encode`.
     pub fn new<E>(
         schema: &Schema,
-        kind: Kind,
+        kind: PayloadKind,
         codec: &str,
         mut encode: impl FnMut(&str) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<Self, E> {
-        let functions = schema.operations(kind.of(schema));
+        let functions = schema.operations_of(kind);
         let mut this = Self::default();
         if codec == "json" {
-            functions.iter().for_each(|it| this.add_json(it.name, &it.variant.aliases));
+            for function in &functions {
+                this.add_json(function.name, &function.variant.aliases);
+            }
         } else {
-            let examples = functions.iter().map(|it| encode_examples(schema, it, &mut encode));
-            let examples: Vec<_> = examples.collect::<Result<_, E>>()?;
-            // With an unknown codec, a function without examples might begin like another one.
-            if (codec == "postcard" || examples.iter().all(|payloads| !payloads.is_empty()))
-                && let Some(tags) = (1..=TAG_BYTES_MAX).find_map(|bytes| Tags::of(&examples, bytes))
-            {
+            let mut examples = Vec::new();
+            for function in &functions {
+                examples.push(encode_examples(schema, function, &mut encode)?);
+            }
+            if let Some(tags) = Tags::find(codec, &examples) {
                 this.names.extend(functions.iter().map(|function| function.name.to_owned()));
                 this.tags = tags;
             }
         }
-        for jobs in schema.jobs.keys().filter(|_| kind == Kind::Command) {
-            this.add_json(&format!("{REPORT_PREFIX}{jobs}"), &[]);
+        if kind == PayloadKind::Command {
+            for jobs in schema.jobs.keys() {
+                this.add_json(&format!("{REPORT_PREFIX}{jobs}"), &[]);
+            }
         }
         Ok(this)
     }
 
+    /// Adds a function whose payloads are JSON. A name takes precedence over an equal alias.
     fn add_json(&mut self, name: &str, aliases: &[String]) {
+        let position = self.names.len();
         for alias in aliases {
-            self.by_name.entry(alias.clone()).or_insert(self.names.len());
+            self.by_name.entry(alias.clone()).or_insert(position);
         }
-        self.by_name.insert(name.to_owned(), self.names.len());
+        self.by_name.insert(name.to_owned(), position);
         self.names.push(name.to_owned());
     }
 
@@ -85,20 +102,38 @@ impl FunctionNames {
 
     /// Returns the position in [`FunctionNames::names`] of the function that `payload` calls.
     pub fn position(&self, payload: &[u8]) -> Option<usize> {
-        let named = || self.by_name.get(&*leading_name(payload)?);
-        let tagged = || self.tags.positions.get(head(payload, self.tags.bytes));
-        if self.by_name.is_empty() { tagged() } else { named().or_else(tagged) }.copied()
+        if !self.by_name.is_empty()
+            && let Some(name) = leading_name(payload)
+            && let Some(&position) = self.by_name.get(&*name)
+        {
+            return Some(position);
+        }
+        let tag = head(payload, self.tags.bytes);
+        self.tags.positions.get(tag).copied()
     }
 }
 
 impl Tags {
-    /// Returns `None` unless this many bytes are equal within each function, and differ between functions.
-    fn of(examples: &[Vec<Vec<u8>>], bytes: usize) -> Option<Self> {
+    /// Returns the shortest tags that tell the functions apart, if there are any.
+    fn find(codec: &str, functions: &[ExamplePayloads]) -> Option<Self> {
+        // Postcard gives each variant its own tag. In an unknown codec, a function without examples
+        // might begin like another function.
+        if codec != "postcard" && functions.iter().any(Vec::is_empty) {
+            return None;
+        }
+        (1..=TAG_BYTES_MAX).find_map(|bytes| Self::with_length(functions, bytes))
+    }
+
+    /// Returns `None` unless the first `bytes` are equal within each function, and differ between
+    /// functions.
+    fn with_length(functions: &[ExamplePayloads], bytes: usize) -> Option<Self> {
         let mut positions = HashMap::new();
-        for (position, payloads) in examples.iter().enumerate() {
-            let Some(tag) = payloads.first().map(|first| head(first, bytes)) else { continue };
+        for (position, payloads) in functions.iter().enumerate() {
+            let Some(first) = payloads.first() else { continue };
+            let tag = head(first, bytes);
             let is_constant = payloads.iter().all(|payload| head(payload, bytes) == tag);
-            if !is_constant || positions.insert(tag.to_vec(), position).is_some() {
+            let is_unique = positions.insert(tag.to_vec(), position).is_none();
+            if !is_constant || !is_unique {
                 return None;
             }
         }
@@ -106,25 +141,47 @@ impl Tags {
     }
 }
 
+/// Encodes examples of a function, and skips those that the module refuses.
 fn encode_examples<E>(
     schema: &Schema,
     function: &Operation<'_>,
     encode: &mut impl FnMut(&str) -> Result<Option<Vec<u8>>, E>,
-) -> Result<Vec<Vec<u8>>, E> {
-    let examples = Examples::of(&function.variant.schema, &schema.document["$defs"]).values;
-    let examples = examples.iter().take(EXAMPLES_PER_FUNCTION);
-    examples.filter_map(|example| encode(&example.to_string()).transpose()).collect()
+) -> Result<ExamplePayloads, E> {
+    let examples = Examples::of(&function.variant.schema, &schema.document["$defs"]);
+    let mut payloads = Vec::new();
+    for example in examples.values.iter().take(EXAMPLES_PER_FUNCTION) {
+        if let Some(payload) = encode(&example.to_string())? {
+            payloads.push(payload);
+        }
+    }
+    Ok(payloads)
 }
 
+/// Returns the first `bytes` of a payload, or all of a shorter one.
 fn head(payload: &[u8], bytes: usize) -> &[u8] {
     payload.get(..bytes).unwrap_or(payload)
 }
 
-/// Returns the name in `"name"` or `{"name":content}`.
+/// Returns the name in `"name"` or `{"name":content}`. Any other JSON names no function, not even an object with
+/// several fields, so the result is safe for decisions about access.
+pub fn function_name(json: &str) -> Option<String> {
+    if let Ok(name) = serde_json::from_str(json) {
+        return Some(name);
+    }
+    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(json).ok()?;
+    if fields.len() != 1 {
+        return None;
+    }
+    fields.into_keys().next()
+}
+
+/// Like [`function_name`], but reads only the first bytes, and does not check the rest.
 fn leading_name(json: &[u8]) -> Option<Cow<'_, str>> {
     let json = head(json, HEAD_BYTES_MAX).trim_ascii_start();
-    let mut name = serde_json::Deserializer::from_slice(json.strip_prefix(b"{").unwrap_or(json));
-    JsonString::deserialize(&mut name).ok().map(|name| name.0)
+    let json = json.strip_prefix(b"{").unwrap_or(json);
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    let JsonString(name) = JsonString::deserialize(&mut deserializer).ok()?;
+    Some(name)
 }
 
 #[cfg(test)]
@@ -137,7 +194,8 @@ mod tests {
 
     use super::*;
 
-    /// schemars lists the variants without fields first, so the schema has another order than postcard.
+    /// schemars lists the variants without fields first, so their order in the schema differs from
+    /// that in Postcard.
     #[derive(Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
     enum Command {
@@ -163,6 +221,7 @@ mod tests {
         ]
     }
 
+    /// Learns the names of [`Command`] and of the reports on the jobs `mails`.
     fn names(codec: &str, encode: impl Fn(&Command) -> Option<Vec<u8>>) -> FunctionNames {
         let command = schemars::schema_for!(Command);
         let document = json!({
@@ -171,7 +230,7 @@ mod tests {
         });
         let schema = Schema::parse(document.to_string().as_bytes()).unwrap();
         let encode = |json: &str| Ok::<_, Infallible>(encode(&serde_json::from_str(json).unwrap()));
-        FunctionNames::new(&schema, Kind::Command, codec, encode).unwrap()
+        FunctionNames::new(&schema, PayloadKind::Command, codec, encode).unwrap()
     }
 
     fn name<'a>(names: &'a FunctionNames, payload: &[u8]) -> Option<&'a str> {
@@ -210,7 +269,8 @@ mod tests {
                 assert_eq!(name(&names, &encode(&command)), Some(expected), "{codec}");
             }
             assert_eq!(name(&names, REPORT), Some("quorate.jobs.mails"));
-            assert_eq!((name(&names, &[9]), name(&names, br#""clear""#)), (None, None));
+            assert_eq!(name(&names, &[9]), None);
+            assert_eq!(name(&names, br#""clear""#), None);
         }
     }
 
@@ -225,10 +285,14 @@ mod tests {
 
     #[test]
     fn function_whose_examples_are_refused_is_not_taken_for_another() {
-        let encode = |it: &Command| (!matches!(it, Command::Count(_))).then(|| postcard(it));
-        let (known, unknown) = (names("postcard", encode), names("raw", encode));
-        assert_eq!(name(&known, &postcard(&Command::Count(1))), None);
-        assert_eq!(name(&known, &postcard(&Command::Stop)), Some("stop"));
-        assert_eq!(name(&unknown, &postcard(&Command::Stop)), None);
+        let refuse_count = |command: &Command| match command {
+            Command::Count(_) => None,
+            other => Some(postcard(other)),
+        };
+        let known_codec = names("postcard", refuse_count);
+        let unknown_codec = names("raw", refuse_count);
+        assert_eq!(name(&known_codec, &postcard(&Command::Count(1))), None);
+        assert_eq!(name(&known_codec, &postcard(&Command::Stop)), Some("stop"));
+        assert_eq!(name(&unknown_codec, &postcard(&Command::Stop)), None);
     }
 }

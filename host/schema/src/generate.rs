@@ -1,26 +1,48 @@
-//! Clients for other languages, each in one file with its runtime.
+//! Generates typed clients in TypeScript and Python.
 //!
-//! Programs must compile with every later client of the same module. So a name or a type that a
+//! A client is a single file in two parts. The *runtime* is the same for all modules: it talks to the
+//! HTTP API, and retries. Its sources are in the directories `typescript/`, `react/` and `python/`.
+//! The *generated code* has the module's types, and a method for each command and query.
+//!
+//! A program must compile with every later client of the same module. So a name or a type that a
 //! release has generated stays, and better types come only with a higher [`Precision`].
 
 mod check;
 mod merge;
 mod names;
 mod python;
+mod python_methods;
+mod python_names;
+mod python_types;
 mod runtime;
 mod shapes;
+mod source_text;
 mod typescript;
+mod typescript_methods;
+mod typescript_types;
 
 use heck::ToUpperCamelCase as _;
+use quorate_core::module::PayloadKind;
 
-use crate::{Definition, Error, Field, Kind, NamedError, Operation, Schema, Type};
+use self::source_text::{comment_lines, quoted};
+use crate::payload_kind::{CALL_KINDS, kind_name};
+use crate::{Definition, Error, NamedError, Operation, Schema, Type};
 
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 
-/// Errors of the runtimes, and those of JavaScript that Python lacks.
+/// The error classes of the runtimes, and those of JavaScript that Python lacks.
 const ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
+
+/// The kinds of payloads that have one type in a schema.
+const TYPED_KINDS: [PayloadKind; 5] = [
+    PayloadKind::Command,
+    PayloadKind::Response,
+    PayloadKind::Query,
+    PayloadKind::Answer,
+    PayloadKind::Request,
+];
 
 /// Language of a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,14 +56,18 @@ pub enum Language {
 impl Language {
     /// Returns true if `source` is a generated client with hooks for React.
     pub fn is_react_client(source: &str) -> bool {
-        command_of(source).is_some_and(|command| command.starts_with("react"))
+        heading_arguments(source)
+            .is_some_and(|arguments| arguments.starts_with(Self::React.argument()))
     }
-}
 
-/// Returns the rest of a client's heading, after `quorate generate`.
-fn command_of(source: &str) -> Option<&str> {
-    // A formatter may have put lines before the heading.
-    Some(source.lines().take(5).find_map(|it| it.split_once("`quorate generate "))?.1)
+    /// Returns the argument of `quorate generate` that chooses this language.
+    fn argument(self) -> &'static str {
+        match self {
+            Self::TypeScript => "ts",
+            Self::React => "react",
+            Self::Python => "py",
+        }
+    }
 }
 
 /// Choice of types in a generated client.
@@ -56,13 +82,14 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Returns the precision of a generated client. `None` if `source` is another file.
+    /// Returns the precision of a generated client, or `None` if `source` is any other file.
     pub fn of_client(source: &str) -> Option<Self> {
-        let command = command_of(source)?;
-        let has_flag = |it: &Self| command.contains(&format!("{}`", it.flag()));
+        let arguments = heading_arguments(source)?;
+        let has_flag = |precision: &Self| arguments.contains(&format!("{}`", precision.flag()));
         Some([Self::Dates, Self::Exact].into_iter().find(has_flag).unwrap_or(Self::Loose))
     }
 
+    /// Returns the flag of `quorate generate` that chooses this precision, with a space before it.
     fn flag(self) -> &'static str {
         match self {
             Self::Loose => "",
@@ -75,116 +102,150 @@ impl Precision {
         self != Self::Loose
     }
 
-    /// Returns true if the client has a date in place of this type.
+    /// Returns true if the client has a date instead of this type.
     fn is_date(self, definition: &Definition) -> bool {
         self == Self::Dates && definition.is_timestamp()
     }
+}
+
+/// Returns the first line of a client. It records the command that has written the file, so that the
+/// file can be generated again with the same options. The form of that command must not change.
+fn heading(schema: &Schema, language: Language, precision: Precision) -> String {
+    let module = comment_lines(&format!("{} {}", schema.name, schema.version)).join(" ");
+    let command = format!("quorate generate {}{}", language.argument(), precision.flag());
+    format!("Client of {module}, written by `{command}`. Do not edit.")
+}
+
+/// Returns the rest of a client's [`heading`] after `quorate generate`.
+fn heading_arguments(source: &str) -> Option<&str> {
+    // A formatter may have put lines before the heading.
+    let mut first_lines = source.lines().take(5);
+    let (_, arguments) = first_lines.find_map(|line| line.split_once("`quorate generate "))?;
+    Some(arguments)
+}
+
+/// A type that the schema declares at its top level, and not inside another type.
+struct Root<'a> {
+    /// The name of the payload's kind, type, function, error or jobs.
+    name: &'a str,
+    ty: &'a Type,
+}
+
+/// The value that a generated method returns.
+struct Returned<'a> {
+    ty: &'a Type,
+    /// The variant of the response or answer from which the runtime must unwrap the value.
+    variant: Option<&'a str>,
 }
 
 impl Schema {
     /// Returns the source of a typed client.
     ///
     /// # Errors
-    /// The schema has a type or a name that no client can have.
+    /// The schema has a type or a name that no client can express.
     pub fn client(&self, language: Language, precision: Precision) -> Result<String, Error> {
-        self.check().map_err(Error::NoClient)?;
+        check::check(self).map_err(Error::NoClient)?;
         Ok(match language {
-            Language::TypeScript => typescript::client(self, precision, false),
-            Language::React => typescript::client(self, precision, true),
+            Language::TypeScript | Language::React => typescript::client(self, language, precision),
             Language::Python => python::client(self, precision),
         })
     }
 
-    /// Returns the places whose type depends on the [`Precision`], such as `Job.id`.
+    /// Returns the field paths whose type depends on the [`Precision`], such as `Job.id`.
     pub fn loose_places(&self, language: Language) -> Vec<String> {
-        let mut places = Vec::new();
-        self.visit(&mut |place, ty| {
+        let mut paths: Vec<String> = Vec::new();
+        self.visit(&mut |path, ty| {
             let is_loose = match ty {
                 Type::All(_) => true,
                 Type::Tuple(_) => language == Language::Python,
                 _ => language != Language::Python && is_wide(ty),
             };
-            if is_loose && !places.iter().any(|known| known == place) {
-                places.push(place.to_owned());
+            if is_loose && !paths.iter().any(|known| known == path) {
+                paths.push(path.to_owned());
             }
         });
-        places
+        paths
     }
 
-    fn payloads(&self) -> [(&'static str, &Type); 5] {
-        [
-            ("command", &self.command),
-            ("response", &self.response),
-            ("query", &self.query),
-            ("answer", &self.answer),
-            ("request", &self.request),
-        ]
+    fn roots(&self) -> Vec<Root<'_>> {
+        let mut roots = Vec::new();
+        for kind in TYPED_KINDS {
+            roots.push(Root { name: kind_name(kind), ty: self.payload_type(kind) });
+        }
+        for (name, definition) in &self.types {
+            roots.push(Root { name, ty: &definition.ty });
+        }
+        for ((_, name), ty) in &self.results {
+            roots.push(Root { name, ty });
+        }
+        for error in &self.errors {
+            roots.push(Root { name: &error.name, ty: &error.fields });
+        }
+        for (name, job) in &self.jobs {
+            roots.push(Root { name, ty: &job.payload });
+            roots.push(Root { name, ty: &job.result });
+        }
+        roots
     }
 
-    /// Returns the payloads, the named types, the results, the fields of errors, and the types of jobs.
-    fn roots(&self) -> impl Iterator<Item = (&str, &Type)> {
-        let named = self.types.iter().map(|(name, definition)| (name.as_str(), &definition.ty));
-        let results = self.results.iter().map(|((_, name), ty)| (name.as_str(), ty));
-        let errors = self.errors.iter().map(|error| (error.name.as_str(), &error.fields));
-        let jobs =
-            self.jobs.iter().flat_map(|(name, job)| [(&**name, &job.payload), (name, &job.result)]);
-        self.payloads().into_iter().chain(named).chain(results).chain(errors).chain(jobs)
-    }
-
-    /// Calls `visitor` with each type and its place.
+    /// Calls `visitor` with the field path and the type of everything in the schema, at any depth.
     fn visit(&self, visitor: &mut dyn FnMut(&str, &Type)) {
-        fn visit(place: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
-            visitor(place, ty);
-            if let Type::Object(fields) = ty {
-                for field in fields {
-                    visit(&format!("{place}.{}", field.name), &field.ty, visitor);
-                }
-            } else {
-                children(ty).into_iter().for_each(|child| visit(place, child, visitor));
+        for root in self.roots() {
+            visit_type(root.name, root.ty, visitor);
+        }
+    }
+
+    /// Returns what the method for a command or query returns.
+    fn returned(&self, kind: PayloadKind, operation: &Operation<'_>) -> Returned<'_> {
+        match self.result_variant(kind, operation) {
+            Some(result) => {
+                Returned { ty: result.argument.unwrap_or(&Type::Null), variant: Some(result.name) }
+            }
+            None => Returned { ty: self.result_type(kind, operation), variant: None },
+        }
+    }
+
+    /// Returns an entry such as `"command/pay": ["to", "id"]` for each function with a partition
+    /// key. The syntax is valid in both languages.
+    fn key_path_entries(&self) -> Vec<String> {
+        let mut entries = Vec::new();
+        for kind in CALL_KINDS {
+            for operation in self.operations_of(kind) {
+                let Some(path) = &operation.variant.key else { continue };
+                let function = quoted(&format!("{}/{}", kind_name(kind), operation.name));
+                let steps: Vec<String> = path.iter().map(|step| quoted(step)).collect();
+                entries.push(format!("{function}: [{}]", steps.join(", ")));
             }
         }
-        self.roots().for_each(|(place, ty)| visit(place, ty, visitor));
+        entries
     }
 
-    /// Returns the type that a call of `operation` returns. If a variant of the response or answer
-    /// contains the type, returns this variant too.
-    fn returned<'a>(
-        &'a self,
-        kind: Kind,
-        operation: &Operation<'_>,
-    ) -> (Option<&'a str>, &'a Type) {
-        match self.result_of(operation, kind.result().of(self)) {
-            Some(result) => (Some(result.name), result.argument.unwrap_or(&Type::Null)),
-            None => (None, self.result(kind, operation)),
-        }
-    }
-
-    /// Returns a line `"KIND/NAME": PATH,` for each function with a key, which is valid in both languages.
-    fn key_paths(&self, indentation: &str) -> String {
-        let mut lines = String::new();
-        for (kind, operations) in [("command", self.commands()), ("query", self.queries())] {
-            for Operation { name, variant, .. } in operations {
-                let Some(path) = &variant.key else { continue };
-                let name = quoted(&format!("{kind}/{name}"));
-                let path = Vec::from_iter(path.iter().map(|step| quoted(step))).join(", ");
-                lines += &format!("{indentation}{name}: [{path}],\n");
-            }
-        }
-        if lines.is_empty() { lines } else { format!("\n{lines}") }
-    }
-
-    /// Returns the name for the class of an error. It must not hide a class of either language.
+    /// Returns the name for the class of an error. If the plain name would hide a class of either
+    /// language, it gets the module's name as a prefix.
     pub(crate) fn error_class(&self, error: &NamedError) -> String {
         let name = error.name.to_upper_camel_case();
-        let name = format!("{}Error", name.strip_suffix("Error").unwrap_or(&name));
-        if python::may_be_built_in(&name) || ERROR_CLASSES.contains(&name.as_str()) {
-            return self.name.to_upper_camel_case() + &name;
+        let class = format!("{}Error", name.strip_suffix("Error").unwrap_or(&name));
+        if python_names::may_be_built_in(&class) || ERROR_CLASSES.contains(&class.as_str()) {
+            return self.name.to_upper_camel_case() + &class;
         }
-        name
+        class
     }
 }
 
-/// Returns the types that are written within a type.
+fn visit_type(path: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
+    visitor(path, ty);
+    if let Type::Object(fields) = ty {
+        for field in fields {
+            visit_type(&format!("{path}.{}", field.name), &field.ty, visitor);
+        }
+    } else {
+        for child in children(ty) {
+            visit_type(path, child, visitor);
+        }
+    }
+}
+
+/// Returns the types directly inside a type. Does not follow names.
 fn children(ty: &Type) -> Vec<&Type> {
     match ty {
         Type::List(item) | Type::Map(item) => vec![item],
@@ -195,43 +256,9 @@ fn children(ty: &Type) -> Vec<&Type> {
     }
 }
 
-/// Returns true for an integer that may be too large for a float.
+/// Returns true for an integer that may be too large for a `number` of JavaScript.
 fn is_wide(ty: &Type) -> bool {
     matches!(ty, Type::Integer { min, max } if *min < -SAFE_INTEGER_MAX || *max > SAFE_INTEGER_MAX)
-}
-
-fn has_required(fields: &[Field]) -> bool {
-    fields.iter().any(|field| field.is_required)
-}
-
-/// Joins different types with `|`. `never` is the type without values.
-fn union(types: impl IntoIterator<Item = String>, never: &str) -> String {
-    let mut different = Vec::new();
-    for ty in types {
-        if !different.contains(&ty) {
-            different.push(ty);
-        }
-    }
-    if different.is_empty() { never.to_owned() } else { different.join(" | ") }
-}
-
-/// Returns a string literal that is valid in both languages.
-fn quoted(text: &str) -> String {
-    let json = serde_json::Value::from(text).to_string();
-    json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
-}
-
-/// Returns the lines of a text for a comment, without characters that could end it.
-fn comment_lines(text: &str) -> Vec<String> {
-    let is_special = |char: char| char.is_control() || matches!(char, '\u{2028}' | '\u{2029}');
-    text.lines().map(|line| line.replace(is_special, " ").trim_end().to_owned()).collect()
-}
-
-/// Returns the first sentence of a client.
-fn heading(schema: &Schema, language: &str, precision: Precision) -> String {
-    let module = comment_lines(&format!("{} {}", schema.name, schema.version)).join(" ");
-    let flag = precision.flag();
-    format!("Client of {module}, written by `quorate generate {language}{flag}`. Do not edit.")
 }
 
 #[cfg(test)]
@@ -239,6 +266,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::timestamps::TIMESTAMP_DESCRIPTIONS;
 
     fn schema(command: Value, types: Value) -> Schema {
         let document = json!({
@@ -288,7 +316,7 @@ mod tests {
             include_str!("../../../guest-sdk/src/session.rs"),
             include_str!("../../../guest-js/sdk/types/numbers.ts"),
         ];
-        for (library, description) in libraries.into_iter().zip(crate::timestamps::TIMESTAMPS) {
+        for (library, description) in libraries.into_iter().zip(TIMESTAMP_DESCRIPTIONS) {
             assert!(library.contains(description), "{description}");
             let types = json!({
                 "Time": { "type": "integer", "format": "uint64", "description": description },
@@ -324,7 +352,10 @@ mod tests {
 
     #[test]
     fn only_a_module_with_keys_has_methods_for_partitions() {
-        let variant = |name: &str, key: Value| json!({ "type": "object", "properties": { name: true }, "required": [name], "x-key": key });
+        let variant = |name: &str, key: Value| {
+            let properties = json!({ name: true });
+            json!({ "type": "object", "properties": properties, "required": [name], "x-key": key })
+        };
         let keyed = [variant("pay", json!(["to", "id"])), variant("partitions", json!([]))];
         let keyed = schema(json!({ "oneOf": keyed }), json!({}));
         let plain = schema(json!({ "oneOf": [variant("pay", Value::Null)] }), json!({}));

@@ -1,31 +1,46 @@
 //! Schemas of modules: the types of their commands, queries and requests.
 //!
-//! `quorate module build` makes the schema from the Rust types, and appends it to the module as the
-//! custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
+//! `quorate module build` derives the schema from the module's types, and appends it to the module as
+//! the custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
 //! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
 //! of the payloads, whatever codec the module has. docs/internals/module-abi.md specifies it.
+//!
+//! This file parses the schema into a [`Schema`], and looks things up in it. The rest of the crate
+//! uses a schema to generate clients (`generate`), to describe the HTTP API (`openapi`), and to find
+//! the changes between two versions of a module that break clients (`changes`).
 
 mod assemble;
 mod changes;
+mod compat;
 mod function_names;
 mod generate;
 mod openapi;
+mod payload_kind;
+mod place;
+mod references;
 mod section;
 mod timestamps;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::module::ModuleHash;
+use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 use serde_json::Value;
 
+pub use assemble::append;
 pub use changes::{Change, Converter, Impact, Interface};
-pub use function_names::FunctionNames;
+pub use function_names::{FunctionNames, function_name};
 pub use generate::{Language, Precision};
+pub use place::{PARTITIONS_MAX, Place};
 pub use section::SECTION;
 pub use types::{Definition, Field, NamedError, Type, Variant};
+
+use crate::payload_kind::{CALL_KINDS, kind_name, result_kind};
+
+/// Longest chain of type names that is followed. The limit stops a type that is defined as itself.
+const NAME_CHAIN_MAX: usize = 16;
 
 /// Error of a schema.
 #[derive(Debug, thiserror::Error)]
@@ -44,49 +59,6 @@ pub enum Error {
     NoClient(String),
 }
 
-/// Kind of a payload. The number is that of the module ABI.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum Kind {
-    Command = 1,
-    Response = 2,
-    Query = 3,
-    Answer = 4,
-    Request = 5,
-}
-
-impl Kind {
-    /// Returns the key in the schema.
-    fn name(self) -> &'static str {
-        match self {
-            Self::Command => "command",
-            Self::Response => "response",
-            Self::Query => "query",
-            Self::Answer => "answer",
-            Self::Request => "request",
-        }
-    }
-
-    fn of(self, schema: &Schema) -> &Type {
-        match self {
-            Self::Command => &schema.command,
-            Self::Response => &schema.response,
-            Self::Query => &schema.query,
-            Self::Answer => &schema.answer,
-            Self::Request => &schema.request,
-        }
-    }
-
-    fn is_sent_by_client(self) -> bool {
-        matches!(self, Self::Command | Self::Query)
-    }
-
-    /// Returns the kind that answers a command or a query.
-    fn result(self) -> Self {
-        if self == Self::Query { Self::Answer } else { Self::Response }
-    }
-}
-
 /// The schema of a module.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schema {
@@ -97,21 +69,22 @@ pub struct Schema {
     pub query: Type,
     pub answer: Type,
     pub request: Type,
-    /// Named types.
+    /// The named types.
     pub types: BTreeMap<String, Definition>,
     pub errors: Vec<NamedError>,
     /// The typed jobs, by name.
     pub jobs: BTreeMap<String, JobTypes>,
-    /// The messages that the module accepts, by name.
+    /// The messages that the module accepts from other services and partitions, by name.
     messages: BTreeMap<String, MessageType>,
-    /// The messages that it sends, by `SERVICE/NAME`.
+    /// The messages that the module sends, by `SERVICE/NAME`.
     outboxes: BTreeMap<String, MessageType>,
-    /// The whole response or answer of single commands and queries.
-    results: BTreeMap<(Kind, String), Type>,
+    /// The whole response or answer of each command or query that declares its own. The key is the
+    /// kind and the name of the command or query.
+    results: BTreeMap<(PayloadKind, String), Type>,
     document: Value,
 }
 
-/// The types that the worker of some jobs receives and returns.
+/// The types that a worker receives and returns for one kind of job.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobTypes {
     pub payload: Type,
@@ -121,25 +94,24 @@ pub struct JobTypes {
 #[derive(Debug, Clone, PartialEq)]
 struct MessageType {
     ty: Type,
+    /// Field path to the partition key of the message.
     key: Option<Vec<String>>,
     /// The services from which the module accepts the message.
     senders: Vec<String>,
 }
 
 impl MessageType {
-    /// Parses an object with the schema of each message. Each name gets the `prefix`.
-    fn parse_all(messages: &Value, prefix: &str) -> BTreeMap<String, Self> {
-        let parse = |(name, schema): (&String, &Value)| {
-            let senders = schema["x-from"].as_array().into_iter().flatten();
-            let senders = senders.filter_map(Value::as_str).map(str::to_owned).collect();
-            let (ty, key) = (types::parse(schema), types::key_path(schema));
-            (format!("{prefix}{name}"), Self { ty, key, senders })
-        };
-        messages.as_object().into_iter().flatten().map(parse).collect()
+    fn parse(schema: &Value) -> Self {
+        Self {
+            ty: types::parse(schema),
+            key: types::key_path(schema),
+            senders: types::strings(&schema["x-from"]),
+        }
     }
 }
 
-/// A variant of a command or query that is an enum.
+/// A variant of an enum in serde's default form: `"name"` or `{"name":content}`. Usually this is one
+/// command or query of the module.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Operation<'a> {
     pub name: &'a str,
@@ -149,7 +121,7 @@ pub struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    /// Returns true for its name, and for each old name that the module declares.
+    /// Returns true for the operation's name, and for each old name that the module declares.
     pub fn has_name(&self, name: &str) -> bool {
         self.name == name || self.variant.aliases.iter().any(|alias| alias == name)
     }
@@ -162,48 +134,35 @@ impl Schema {
     /// The JSON is not a schema.
     pub fn parse(json: &[u8]) -> Result<Self, Error> {
         let document: Value = serde_json::from_slice(json)?;
-        let text = |name: &str| match &document[name] {
-            Value::String(text) => Ok(text.clone()),
-            _ => Err(Error::Invalid(format!("it has no `{name}`"))),
+        let missing = |key: &str| Error::Invalid(format!("it has no `{key}`"));
+        let string = |key: &str| match &document[key] {
+            Value::String(string) => Ok(string.clone()),
+            _ => Err(missing(key)),
         };
-        let payload = |name: &str| match document.get(name) {
+        let payload = |key: &str| match document.get(key) {
             Some(schema) => Ok(types::parse(schema)),
-            None => Err(Error::Invalid(format!("it has no `{name}`"))),
+            None => Err(missing(key)),
         };
-        let definitions = document["$defs"].as_object().into_iter().flatten();
-        let results = [Kind::Command, Kind::Query].into_iter().flat_map(|kind| {
-            let results = document["results"][kind.name()].as_object().into_iter().flatten();
-            results.map(move |(name, schema)| ((kind, name.clone()), types::parse(schema)))
-        });
-        let errors = document["errors"].as_array().into_iter().flatten();
-        let jobs = document["jobs"].as_object().into_iter().flatten().map(|(name, payload)| {
-            let result = types::parse(&document["job-results"][name]);
-            (name.clone(), JobTypes { payload: types::parse(payload), result })
-        });
-        let receivers = document["outboxes"].as_object().into_iter().flatten();
-        let outboxes = receivers
-            .flat_map(|(service, sent)| MessageType::parse_all(sent, &format!("{service}/")));
+        let errors = items(&document["errors"]).map(NamedError::parse);
         Ok(Self {
-            jobs: jobs.collect(),
-            messages: MessageType::parse_all(&document["messages"], ""),
-            outboxes: outboxes.collect(),
-            errors: errors.map(NamedError::parse).collect::<Result<_, _>>()?,
-            results: results.collect(),
-            name: text("name")?,
-            version: text("version")?,
+            errors: errors.collect::<Result<_, _>>()?,
+            name: string("name")?,
+            version: string("version")?,
             command: payload("command")?,
             response: payload("response")?,
             query: payload("query")?,
             answer: payload("answer")?,
             request: payload("request")?,
-            types: definitions
-                .map(|(name, schema)| (name.clone(), Definition::parse(schema)))
-                .collect(),
+            types: parse_named(&document["$defs"], Definition::parse),
+            jobs: parse_jobs(&document),
+            messages: parse_named(&document["messages"], MessageType::parse),
+            outboxes: parse_outboxes(&document),
+            results: parse_results(&document),
             document,
         })
     }
 
-    /// Reads the schema of a compiled module. Returns `None` if it has none.
+    /// Reads the schema of a compiled module. Returns `None` if the module has none.
     ///
     /// # Errors
     /// The module or its schema is not valid.
@@ -211,30 +170,47 @@ impl Schema {
         section::read(code, SECTION)?.map(Self::parse).transpose()
     }
 
-    /// Reads the schema of a stored module. `None` stands for the active one. Returns `None` if there is no
-    /// such module, or if it has no valid schema. Blocks.
+    /// Reads the schema of a stored module, or of the active module if `module` is `None`. Returns
+    /// `None` if there is no such module, or if it has no valid schema. Blocks.
     ///
     /// # Errors
-    /// If the data cannot be read.
+    /// The data cannot be read.
     pub fn stored(
         state: &dyn StateView,
         module: Option<ModuleHash>,
     ) -> Result<Option<Self>, Fault> {
         let active = query::active_module(state)?.map(|active| active.hash);
         let Some(module) = module.or(active) else { return Ok(None) };
-        let code = stored_modules::code(state, module)?;
-        Ok(code.and_then(|code| Self::of_module(&code).ok().flatten()))
+        let Some(code) = stored_modules::code(state, module)? else { return Ok(None) };
+        Ok(Self::of_module(&code).ok().flatten())
     }
 
-    /// The schema as JSON.
+    /// Returns the schema as JSON.
     pub fn document(&self) -> &Value {
         &self.document
     }
 
-    /// Follows the name of a type, and leaves out its flattened parts.
+    /// Returns the type of all payloads of one kind.
+    pub fn payload_type(&self, kind: PayloadKind) -> &Type {
+        match kind {
+            PayloadKind::Command => &self.command,
+            PayloadKind::Response => &self.response,
+            PayloadKind::Query => &self.query,
+            PayloadKind::Answer => &self.answer,
+            PayloadKind::Request => &self.request,
+            // Errors have no common type. Each named error has its own, in `errors`.
+            PayloadKind::Error => &Type::Any,
+        }
+    }
+
+    /// Returns the JSON Schema from which [`Self::payload_type`] was parsed.
+    fn payload_schema(&self, kind: PayloadKind) -> &Value {
+        &self.document[kind_name(kind)]
+    }
+
+    /// Replaces the name of a type with its definition, and leaves out the flattened parts.
     pub fn resolve<'a>(&'a self, mut ty: &'a Type) -> &'a Type {
-        // The limit is for a type that is only its own name.
-        for _ in 0..16 {
+        for _ in 0..NAME_CHAIN_MAX {
             match ty.outline() {
                 Type::Named(name) => match self.types.get(name) {
                     Some(definition) => ty = &definition.ty,
@@ -246,7 +222,7 @@ impl Schema {
         &Type::Any
     }
 
-    /// Returns the fields of a type. `None` if it is not an object.
+    /// Returns the fields of a type, or `None` if it is not an object.
     pub fn fields<'a>(&'a self, ty: &'a Type) -> Option<&'a [Field]> {
         match self.resolve(ty) {
             Type::Object(fields) => Some(fields),
@@ -254,14 +230,39 @@ impl Schema {
         }
     }
 
-    /// Returns the commands by name. Empty if the command is not an enum.
+    /// Returns the named commands. The list is empty if the command is not an enum.
     pub fn commands(&self) -> Vec<Operation<'_>> {
         self.operations(&self.command)
     }
 
-    /// Returns the queries by name. Empty if the query is not an enum.
+    /// Returns the named queries. The list is empty if the query is not an enum.
     pub fn queries(&self) -> Vec<Operation<'_>> {
         self.operations(&self.query)
+    }
+
+    /// Returns the named payloads of one kind. The list is empty if their type is not an enum.
+    fn operations_of(&self, kind: PayloadKind) -> Vec<Operation<'_>> {
+        self.operations(self.payload_type(kind))
+    }
+
+    /// Returns the variants of an enum in serde's default form: `"name"` or `{"name":content}`.
+    /// The list is empty for all other types.
+    pub fn operations<'a>(&'a self, ty: &'a Type) -> Vec<Operation<'a>> {
+        let Type::OneOf(variants) = self.resolve(ty) else {
+            return Vec::new();
+        };
+        let mut names = BTreeSet::new();
+        let mut operations = Vec::new();
+        for variant in variants {
+            let Some(operation) = variant.operation() else { return Vec::new() };
+            // With `#[serde(tag = "kind")]`, all variants without fields look like
+            // `{"kind":content}`. So a repeated name shows that the enum is not in the default form.
+            if !names.insert(operation.name) {
+                return Vec::new();
+            }
+            operations.push(operation);
+        }
+        operations
     }
 
     /// Returns true if the module accepts or sends messages.
@@ -269,47 +270,44 @@ impl Schema {
         !self.messages.is_empty() || !self.outboxes.is_empty()
     }
 
-    /// Returns true if the module can be a partition: it has a key, a message or an outbox.
+    /// Returns true if the module can be a partition of a service: it has a partition key, a
+    /// message or an outbox.
     pub fn takes_a_place(&self) -> bool {
-        let has_key = |kind: Kind| {
-            types::key_path(&self.document[kind.name()]).is_some()
-                || self.operations(kind.of(self)).iter().any(|it| it.variant.key.is_some())
-        };
-        self.has_messages() || has_key(Kind::Command) || has_key(Kind::Query)
+        self.has_messages() || CALL_KINDS.into_iter().any(|kind| self.has_partition_key(kind))
     }
 
-    /// Returns the property names that lead from a whole command or query to its key, if it has one. `name` is that
-    /// of its variant.
-    pub fn path_to_key(&self, kind: Kind, name: Option<&str>) -> Option<Vec<String>> {
-        types::key_path(&self.document[kind.name()]).or_else(|| {
-            let (name, operations) = (name?, self.operations(kind.of(self)));
-            let key = operations.iter().find(|it| it.has_name(name))?.variant.key.as_ref()?;
-            Some([&[name.to_owned()], &key[..]].concat())
-        })
+    fn has_partition_key(&self, kind: PayloadKind) -> bool {
+        types::key_path(self.payload_schema(kind)).is_some()
+            || self.operations_of(kind).iter().any(|operation| operation.variant.key.is_some())
     }
 
-    /// Returns true if visitors may send the query with this name. `None` stands for a query without one.
+    /// Returns the field path from a whole command or query to its partition key, if it has one.
+    /// `name` is the name of the command or query.
+    pub fn path_to_key(&self, kind: PayloadKind, name: Option<&str>) -> Option<Vec<String>> {
+        if let Some(path) = types::key_path(self.payload_schema(kind)) {
+            return Some(path);
+        }
+        let name = name?;
+        let operations = self.operations_of(kind);
+        let operation = operations.iter().find(|operation| operation.has_name(name))?;
+        let path_in_arguments = operation.variant.key.as_ref()?;
+        let mut path = vec![name.to_owned()];
+        path.extend_from_slice(path_in_arguments);
+        Some(path)
+    }
+
+    /// Returns true if visitors may send the query with this name. `None` stands for a query without
+    /// a name.
     pub fn is_public(&self, name: Option<&str>) -> bool {
-        let named =
-            || self.queries().into_iter().find(|it| name.is_some_and(|name| it.has_name(name)));
-        types::is_public(&self.document["query"])
-            || named().is_some_and(|query| types::is_public(&query.variant.schema))
+        if types::is_public(self.payload_schema(PayloadKind::Query)) {
+            return true;
+        }
+        let Some(name) = name else { return false };
+        let query = self.queries().into_iter().find(|query| query.has_name(name));
+        query.is_some_and(|query| types::is_public(&query.variant.schema))
     }
 
-    /// Returns the variants of an enum in serde's default form: `"name"` or `{"name":content}`.
-    /// Empty for other types.
-    pub fn operations<'a>(&'a self, ty: &'a Type) -> Vec<Operation<'a>> {
-        let Type::OneOf(variants) = self.resolve(ty) else {
-            return Vec::new();
-        };
-        // With `#[serde(tag = "kind")]`, all variants without fields look like `{"kind":content}`.
-        let mut names = BTreeSet::new();
-        let operations = variants.iter().map(Variant::operation);
-        let operations = operations.map(|operation| operation.filter(|it| names.insert(it.name)));
-        operations.collect::<Option<_>>().unwrap_or_default()
-    }
-
-    /// Returns the variant of `results` that answers `operation`, if its type names one
+    /// Returns the variant of `results` that answers `operation`, if the operation names one
     /// (`x-returns`).
     pub fn result_of<'a>(
         &'a self,
@@ -320,15 +318,74 @@ impl Schema {
         self.operations(results).into_iter().find(|result| result.name == name)
     }
 
-    /// Returns the type of the whole response to a command, or of the whole answer to a query.
-    fn result<'a>(&'a self, kind: Kind, operation: &Operation<'_>) -> &'a Type {
-        let any = kind.result().of(self);
-        let variant = || Some(&self.result_of(operation, any)?.variant.ty);
-        self.results.get(&(kind, operation.name.to_owned())).or_else(variant).unwrap_or(any)
+    /// Like [`Self::result_of`], for a command or query of this schema.
+    fn result_variant(
+        &self,
+        kind: PayloadKind,
+        operation: &Operation<'_>,
+    ) -> Option<Operation<'_>> {
+        self.result_of(operation, self.payload_type(result_kind(kind)))
+    }
+
+    /// Returns the most exact type for the whole response to a command, or the whole answer to a
+    /// query.
+    fn result_type(&self, kind: PayloadKind, operation: &Operation<'_>) -> &Type {
+        if let Some(declared) = self.results.get(&(kind, operation.name.to_owned())) {
+            return declared;
+        }
+        match self.result_variant(kind, operation) {
+            Some(result) => &result.variant.ty,
+            None => self.payload_type(result_kind(kind)),
+        }
     }
 }
 
-/// Returns a name as one segment of a URL's path.
+/// Returns the entries of a JSON object. Any other value has none.
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+/// Returns the items of a JSON array. Any other value has none.
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+/// Parses each value of a JSON object.
+fn parse_named<T>(object: &Value, parse: fn(&Value) -> T) -> BTreeMap<String, T> {
+    entries(object).map(|(name, schema)| (name.clone(), parse(schema))).collect()
+}
+
+fn parse_jobs(document: &Value) -> BTreeMap<String, JobTypes> {
+    let mut jobs = BTreeMap::new();
+    for (name, payload) in entries(&document["jobs"]) {
+        let payload = types::parse(payload);
+        let result = types::parse(&document["job-results"][name]);
+        jobs.insert(name.clone(), JobTypes { payload, result });
+    }
+    jobs
+}
+
+fn parse_outboxes(document: &Value) -> BTreeMap<String, MessageType> {
+    let mut outboxes = BTreeMap::new();
+    for (service, messages) in entries(&document["outboxes"]) {
+        for (name, schema) in entries(messages) {
+            outboxes.insert(format!("{service}/{name}"), MessageType::parse(schema));
+        }
+    }
+    outboxes
+}
+
+fn parse_results(document: &Value) -> BTreeMap<(PayloadKind, String), Type> {
+    let mut results = BTreeMap::new();
+    for kind in CALL_KINDS {
+        for (name, schema) in entries(&document["results"][kind_name(kind)]) {
+            results.insert((kind, name.clone()), types::parse(schema));
+        }
+    }
+    results
+}
+
+/// Percent-encodes a name, so that it is one segment of a URL's path.
 fn path_segment(name: &str) -> String {
     let encode = |byte: u8| match byte {
         b'-' | b'.' | b'_' | b'~' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => {
@@ -337,29 +394,4 @@ fn path_segment(name: &str) -> String {
         _ => format!("%{byte:02X}"),
     };
     name.bytes().map(encode).collect()
-}
-
-/// Returns the code of a module with a schema in a section of its own.
-///
-/// `schema` is the answer of the second build by `quorate module build`, or a schema that an author
-/// wrote, without `name` and `version`.
-///
-/// # Errors
-/// The module or the schema is not valid, or the module has a schema already.
-pub fn append(code: &[u8], schema: &[u8]) -> Result<Vec<u8>, Error> {
-    if section::read(code, SECTION)?.is_some() {
-        return Err(Error::Present);
-    }
-    let manifest = section::read(code, "quorate_manifest")?;
-    let manifest: Value = match manifest {
-        Some(manifest) => serde_json::from_slice(manifest)?,
-        None => return Err(Error::Invalid("the module has no manifest".to_owned())),
-    };
-    let mut document = assemble::document(serde_json::from_slice(schema)?)?;
-    for field in ["name", "version"] {
-        document.insert(field.to_owned(), manifest[field].clone());
-    }
-    let json = serde_json::to_vec(&document)?;
-    Schema::parse(&json)?;
-    Ok(section::append(code, SECTION, &json))
 }

@@ -1,135 +1,216 @@
-//! The HTTP API of a module as an OpenAPI document, for generators of clients in other languages.
+//! Describes the HTTP API of a module as an OpenAPI document, for generators of clients in other
+//! languages.
 //!
-//! `openapi.json` has the parts that are the same for all modules. Its paths without a name are the
-//! templates for those with one.
+//! The template `openapi.json` has the parts that are the same for all modules. It has the *general*
+//! path of each route, such as `/v1/call`, which takes any command. This file fills in the module's
+//! types, and copies the general path to a *named* path for each function, such as `/v1/call/set`.
 
 use std::collections::BTreeMap;
 
+use quorate_core::module::PayloadKind;
 use serde_json::{Value, json};
 
-use crate::{Schema, path_segment, types};
+use crate::payload_kind::kind_name;
+use crate::references::local_type_name;
+use crate::{NamedError, Operation, Schema, items, path_segment, types};
 
 const TEMPLATE: &str = include_str!("openapi.json");
 const PROBLEM: &str = "application/problem+json";
-/// Places in an operation of the template.
+
+// JSON pointers from a path of the template to the schemas of its request and its response.
 const BODY: &str = "/post/requestBody/content/application~1json/schema";
 const RESULT: &str = "/post/responses/200/content/application~1json/schema";
 const EVENT: &str = "/post/responses/200/content/text~1event-stream/schema";
+
+/// A route of the HTTP API that carries payloads of the module.
+struct Route {
+    /// The segment after `/v1/`.
+    action: &'static str,
+    input: PayloadKind,
+    output: PayloadKind,
+    /// [`RESULT`] for a single response, or [`EVENT`] for a stream.
+    output_pointer: &'static str,
+}
+
+const ROUTES: [Route; 4] = [
+    Route {
+        action: "call",
+        input: PayloadKind::Command,
+        output: PayloadKind::Response,
+        output_pointer: RESULT,
+    },
+    Route {
+        action: "query",
+        input: PayloadKind::Query,
+        output: PayloadKind::Answer,
+        output_pointer: RESULT,
+    },
+    Route {
+        action: "live",
+        input: PayloadKind::Query,
+        output: PayloadKind::Answer,
+        output_pointer: EVENT,
+    },
+    Route {
+        action: "stream",
+        input: PayloadKind::Command,
+        output: PayloadKind::Request,
+        output_pointer: EVENT,
+    },
+];
+
+impl Route {
+    /// Returns true for the route that streams the module's requests to a session.
+    fn opens_session(&self) -> bool {
+        self.output == PayloadKind::Request
+    }
+
+    /// Lets a path take the tokens of users, if the JSON Schema of its `input` is open to them.
+    fn admit_users(&self, path_item: &mut Value, input: &Value) {
+        // Users cannot have a session.
+        if !self.opens_session() && types::is_open_to_users(input) {
+            path_item["post"]["security"] = json!([{}, { "token": [] }, { "user": [] }]);
+        }
+    }
+}
 
 impl Schema {
     /// Returns the OpenAPI 3.1 document of the module, the content of `/openapi.json`.
     pub fn openapi(&self) -> Value {
         let mut document: Value = serde_json::from_str(TEMPLATE).expect("the template is JSON");
         document["info"] = json!({ "title": self.name, "version": self.version });
-        for (action, payload, body, results, kind, place) in [
-            ("call", &self.command, "command", Some(&self.response), "response", RESULT),
-            ("query", &self.query, "query", Some(&self.answer), "answer", RESULT),
-            ("live", &self.query, "query", Some(&self.answer), "answer", EVENT),
-            ("stream", &self.command, "command", None, "request", EVENT),
-        ] {
-            let path = format!("/v1/{action}");
-            let whole = &mut document["paths"][&path];
-            set(whole, BODY, &self.document[body]);
-            set(whole, place, &self.document[kind]);
-            if !self.errors.is_empty() {
-                whole["post"]["responses"]["422"] =
-                    json!({ "$ref": "#/components/responses/Refusal" });
-            }
-            // A stream needs a session, which users cannot have.
-            let admit = |operation: &mut Value, schema: &Value| {
-                if action != "stream" && types::is_open_to_users(schema) {
-                    operation["post"]["security"] = json!([{}, { "token": [] }, { "user": [] }]);
-                }
-            };
-            let closed = whole.clone();
-            let operations = self.operations(payload);
-            admit(whole, &self.document[body]);
-            operations.iter().for_each(|operation| admit(whole, &operation.variant.schema));
-            for operation in operations {
-                let name = operation.name;
-                let mut named = closed.clone();
-                admit(&mut named, &operation.variant.schema);
-                if let Some(result) = results.and_then(|it| self.result_of(&operation, it)) {
-                    set(&mut named, place, &result.variant.schema);
-                }
-                if let Some(result) =
-                    self.document["results"][body].get(name).filter(|_| results.is_some())
-                {
-                    set(&mut named, place, result);
-                }
-                set(&mut named, BODY, &operation.variant.schema["properties"][name]);
-                let post = &mut named["post"];
-                post["operationId"] = format!("{action}-{name}").into();
-                post["description"] =
-                    operation.variant.description.as_deref().unwrap_or(name).into();
-                post["requestBody"]["required"] = true.into();
-                if let (None, Value::Object(post)) = (operation.argument, post) {
-                    post.remove("requestBody");
-                }
-                document["paths"][format!("{path}/{}", path_segment(name))] = named;
-            }
+        for route in &ROUTES {
+            self.add_paths(route, &mut document["paths"]);
         }
         combine_live_queries(&mut document["paths"]["/v1/live"]);
-        let names = self.component_names();
-        for (name, component) in &names {
+
+        let components = self.component_names();
+        for (name, component) in &components {
             document["components"]["schemas"][component] = self.document["$defs"][name].clone();
         }
         self.add_errors(&mut document["components"]);
-        move_references(&mut document, &names);
+        redirect_references(&mut document, &components);
         document
     }
 
-    /// Adds a type for each named error, and the response that is any of them or a plain problem.
+    /// Fills in the general path of a route, and adds its named paths.
+    fn add_paths(&self, route: &Route, paths: &mut Value) {
+        let general_path = format!("/v1/{}", route.action);
+        let input = self.payload_schema(route.input);
+
+        let mut template = paths[&general_path].take();
+        set(&mut template, BODY, input);
+        set(&mut template, route.output_pointer, self.payload_schema(route.output));
+        if !self.errors.is_empty() {
+            template["post"]["responses"]["422"] =
+                json!({ "$ref": "#/components/responses/Refusal" });
+        }
+
+        let mut general = template.clone();
+        route.admit_users(&mut general, input);
+        for operation in self.operations_of(route.input) {
+            // The general path takes users if any of its functions does.
+            route.admit_users(&mut general, &operation.variant.schema);
+            let named_path = format!("{general_path}/{}", path_segment(operation.name));
+            paths[named_path] = self.named_path_item(route, &operation, template.clone());
+        }
+        paths[general_path] = general;
+    }
+
+    /// Narrows a copy of the general path to one command or query.
+    fn named_path_item(&self, route: &Route, operation: &Operation<'_>, mut item: Value) -> Value {
+        let name = operation.name;
+        route.admit_users(&mut item, &operation.variant.schema);
+        set(&mut item, BODY, &operation.variant.schema["properties"][name]);
+        if !route.opens_session()
+            && let Some(result) = self.own_result_schema(route.input, operation)
+        {
+            set(&mut item, route.output_pointer, result);
+        }
+
+        let post = &mut item["post"];
+        post["operationId"] = format!("{}-{name}", route.action).into();
+        post["description"] = operation.variant.description.as_deref().unwrap_or(name).into();
+        if operation.argument.is_some() {
+            post["requestBody"]["required"] = true.into();
+        } else if let Value::Object(fields) = post {
+            fields.remove("requestBody");
+        }
+        item
+    }
+
+    /// Returns the JSON Schema of the result of one command or query, if the schema tells it.
+    fn own_result_schema(&self, kind: PayloadKind, operation: &Operation<'_>) -> Option<&Value> {
+        if let Some(declared) = self.document["results"][kind_name(kind)].get(operation.name) {
+            return Some(declared);
+        }
+        let result = self.result_variant(kind, operation)?;
+        Some(&result.variant.schema)
+    }
+
+    /// Adds a type for each named error, and the response `Refusal`. That response is one of these
+    /// errors, or a plain problem.
     fn add_errors(&self, components: &mut Value) {
-        let Some(errors) = self.document["errors"].as_array() else { return };
+        let declarations = &self.document["errors"];
+        if !declarations.is_array() {
+            return;
+        }
         let problem = components["responses"]["Problem"]["content"][PROBLEM]["schema"].clone();
-        let mut forms = Vec::new();
-        for (error, json) in self.errors.iter().zip(errors) {
-            let mut schema = problem.clone();
-            schema["description"] = error.description.as_deref().unwrap_or(&error.name).into();
-            let properties = &mut schema["properties"];
-            properties["error"] = json!({ "type": "string", "const": error.name });
-            properties["code"] = json!({ "type": "integer", "const": error.code });
-            if let Some(fields) = json.get("fields") {
-                properties["fields"] = fields.clone();
-            }
-            if let Value::Array(required) = &mut schema["required"] {
-                required.extend(["code", "error", "fields"].map(Value::from));
-            }
-            let mut name = component(&self.error_class(error));
+        let mut alternatives = Vec::new();
+        for (error, declaration) in self.errors.iter().zip(items(declarations)) {
+            let mut name = component_name(&self.error_class(error));
             while components["schemas"].get(&name).is_some() {
                 name.push('_');
             }
-            forms.push(json!({ "$ref": format!("#/components/schemas/{name}") }));
-            components["schemas"][name] = schema;
+            alternatives.push(json!({ "$ref": format!("#/components/schemas/{name}") }));
+            components["schemas"][name] = error_schema(&problem, error, declaration.get("fields"));
         }
-        forms.push(problem);
+        alternatives.push(problem);
         components["responses"]["Refusal"] = json!({
             "description": "The call was refused, and had no effect",
-            "content": { PROBLEM: { "schema": { "anyOf": forms } } },
+            "content": { PROBLEM: { "schema": { "anyOf": alternatives } } },
         });
     }
 
-    /// Returns a different name for each type.
+    /// Returns a unique name in the OpenAPI document for each named type of the module.
     fn component_names(&self) -> BTreeMap<&str, String> {
-        let mut names = BTreeMap::new();
+        let mut components: BTreeMap<&str, String> = BTreeMap::new();
         for name in self.types.keys() {
-            let mut component = component(name);
-            while component.is_empty()
-                || component != *name && self.types.contains_key(&component)
-                || names.values().any(|other| *other == component)
-            {
+            let is_taken = |candidate: &str| {
+                let is_other_type = candidate != name && self.types.contains_key(candidate);
+                is_other_type || components.values().any(|component| component == candidate)
+            };
+            let mut component = component_name(name);
+            while component.is_empty() || is_taken(&component) {
                 component.push('_');
             }
-            names.insert(name.as_str(), component);
+            components.insert(name.as_str(), component);
         }
-        names
+        components
     }
 }
 
-/// Without a name in its path, a live stream has several queries, under names that the client chooses.
+/// Narrows the JSON Schema of a `problem` to one named error.
+fn error_schema(problem: &Value, error: &NamedError, fields: Option<&Value>) -> Value {
+    let mut schema = problem.clone();
+    schema["description"] = error.description.as_deref().unwrap_or(&error.name).into();
+    let properties = &mut schema["properties"];
+    properties["error"] = json!({ "type": "string", "const": error.name });
+    properties["code"] = json!({ "type": "integer", "const": error.code });
+    if let Some(fields) = fields {
+        properties["fields"] = fields.clone();
+    }
+    if let Value::Array(required) = &mut schema["required"] {
+        required.extend(["code", "error", "fields"].map(Value::from));
+    }
+    schema
+}
+
+/// The general path `/v1/live` takes several queries at once, under names that the client chooses.
+/// Each event has the new results under the same names.
 fn combine_live_queries(live: &mut Value) {
-    let [query, answer] = [BODY, EVENT].map(|place| live.pointer(place).cloned());
+    let query = live.pointer(BODY).cloned();
+    let answer = live.pointer(EVENT).cloned();
     let queries = json!({
         "type": "object", "minProperties": 1, "maxProperties": 64, "additionalProperties": query,
     });
@@ -140,29 +221,32 @@ fn combine_live_queries(live: &mut Value) {
     set(live, EVENT, &json!({ "type": "object", "additionalProperties": result }));
 }
 
-/// Returns a name with the few characters that OpenAPI allows.
-fn component(name: &str) -> String {
+/// Replaces the characters that OpenAPI does not allow in the name of a component.
+fn component_name(name: &str) -> String {
     name.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "_")
 }
 
-fn set(operation: &mut Value, pointer: &str, schema: &Value) {
-    *operation.pointer_mut(pointer).expect("the template has the place") = schema.clone();
+fn set(path_item: &mut Value, pointer: &str, schema: &Value) {
+    *path_item.pointer_mut(pointer).expect("the template has this field") = schema.clone();
 }
 
-/// OpenAPI has named types in another place.
-fn move_references(schema: &mut Value, names: &BTreeMap<&str, String>) {
+/// Points the references into `$defs` at `components/schemas`, where OpenAPI keeps named types.
+fn redirect_references(schema: &mut Value, components: &BTreeMap<&str, String>) {
     match schema {
         Value::Object(fields) => {
             for (key, value) in fields {
-                let reference =
-                    value.as_str().filter(|it| key == "$ref" && it.starts_with("#/$defs/"));
-                match reference.and_then(|it| names.get(types::referred(it).as_str())) {
-                    Some(name) => *value = format!("#/components/schemas/{name}").into(),
-                    None => move_references(value, names),
+                let type_name = local_type_name(key, value);
+                match type_name.and_then(|name| components.get(name.as_str())) {
+                    Some(component) => *value = format!("#/components/schemas/{component}").into(),
+                    None => redirect_references(value, components),
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| move_references(item, names)),
+        Value::Array(values) => {
+            for value in values {
+                redirect_references(value, components);
+            }
+        }
         _ => {}
     }
 }
@@ -210,7 +294,7 @@ mod tests {
             "results": { "query": { "mine": { "type": "string" } } },
         });
         let document = Schema::parse(schema.to_string().as_bytes()).expect("it is valid").openapi();
-        let at = |path: &str, place| document["paths"][path].pointer(place).expect("it exists");
+        let at = |path: &str, pointer| document["paths"][path].pointer(pointer).expect("it exists");
         assert_eq!(at("/v1/live/mine", EVENT)["type"], "string");
         assert_eq!(at("/v1/live", BODY)["additionalProperties"], calls);
         assert_eq!(at("/v1/live", EVENT)["additionalProperties"]["properties"]["answer"], true);
@@ -237,18 +321,17 @@ mod tests {
         });
         let document = Schema::parse(schema.to_string().as_bytes()).expect("it is valid").openapi();
         let follow = |value: &Value| {
-            let pointer = value["$ref"].as_str().and_then(|it| it.strip_prefix('#'));
-            pointer.and_then(|it| document.pointer(it)).expect("the reference has a target")
+            let reference = value["$ref"].as_str().expect("it is a reference");
+            let pointer = reference.strip_prefix('#').expect("the reference is local");
+            document.pointer(pointer).expect("the reference has a target")
         };
         let result = |path: &str| document["paths"][path].pointer(RESULT).expect("a result");
         assert_eq!(follow(result("/v1/call/open"))["type"], "string");
         assert_eq!(result("/v1/call/close")["type"], "null");
         let refusal = follow(&document["paths"]["/v1/call/close"]["post"]["responses"]["422"]);
         let error = &follow(&refusal["content"][PROBLEM]["schema"]["anyOf"][0])["properties"];
-        assert_eq!(
-            (&error["error"]["const"], &error["code"]["const"]),
-            (&json!("not-empty"), &json!(7))
-        );
+        assert_eq!(error["error"]["const"], "not-empty");
+        assert_eq!(error["code"]["const"], 7);
         assert_eq!(follow(&error["fields"]["properties"]["account"])["type"], "string");
     }
 }

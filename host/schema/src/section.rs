@@ -1,4 +1,5 @@
-//! Custom sections of WebAssembly modules.
+//! Reads and appends custom sections of WebAssembly modules. A module carries its manifest and its
+//! schema in such sections.
 
 use wasm_encoder::{CustomSection, Section as _};
 use wasmparser::{BinaryReaderError, Parser, Payload};

@@ -1,13 +1,17 @@
-//! The types of payloads, parsed from JSON Schema.
+//! Parses JSON Schema into a small model of types, which the rest of the crate compares and turns into
+//! clients.
+//!
+//! The model covers the forms that schemars and the TypeScript library write. Keywords that begin with
+//! `x-` are Quorate's own, and docs/internals/module-abi.md lists them.
 
 use serde_json::{Map, Value};
 
-use crate::{Error, Operation};
+use crate::{Error, Operation, items, references};
 
 /// Type of a value in JSON.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Type {
-    /// Any value, also for types that this model does not have.
+    /// Any value. This also stands for the types that the model cannot express.
     Any,
     Null,
     Boolean,
@@ -18,17 +22,17 @@ pub enum Type {
     },
     Number,
     Text,
-    /// Exactly this text.
+    /// Exactly this string.
     Constant(String),
     List(Box<Type>),
     Tuple(Vec<Type>),
-    /// An object with any keys.
+    /// An object with any keys, whose values have this type.
     Map(Box<Type>),
     Object(Vec<Field>),
     /// A type of [`Schema::types`](crate::Schema::types).
     Named(String),
     OneOf(Vec<Variant>),
-    /// All of these at once, as `#[serde(flatten)]` and tags make it. The first part is the
+    /// All of these at once, as `#[serde(flatten)]` and serde's tags produce it. The first part is the
     /// [outline](Self::outline). A [`Map`](Self::Map) describes the keys that no other part has.
     All(Vec<Type>),
 }
@@ -37,7 +41,10 @@ impl Type {
     /// Returns the type without flattened parts. It allows at least the same values.
     pub(crate) fn outline(&self) -> &Self {
         match self {
-            Self::All(parts) => parts.first().map_or(&Self::Any, Self::outline),
+            Self::All(parts) => match parts.first() {
+                Some(first) => first.outline(),
+                None => &Self::Any,
+            },
             other => other,
         }
     }
@@ -52,7 +59,7 @@ pub struct Field {
     pub description: Option<String>,
 }
 
-/// Any of several types.
+/// One alternative of a [`Type::OneOf`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Variant {
     pub ty: Type,
@@ -61,8 +68,8 @@ pub struct Variant {
     pub returns: Option<String>,
     /// Old names that the module still accepts (`x-aliases`).
     pub aliases: Vec<String>,
-    /// Path of properties from the arguments of this command or query to the key that chooses its
-    /// partition (`x-key`). It is empty if the arguments are the key.
+    /// Field path from the arguments of this command or query to its partition key (`x-key`). The
+    /// path is empty if the arguments are the key.
     pub key: Option<Vec<String>>,
     /// The variant as JSON Schema.
     pub schema: Value,
@@ -87,35 +94,38 @@ pub struct NamedError {
     pub name: String,
     pub code: u32,
     pub description: Option<String>,
-    /// An object.
+    /// An object with the fields of the error.
     pub fields: Type,
 }
 
 impl NamedError {
     pub(crate) fn parse(error: &Value) -> Result<Self, Error> {
+        let name = error["name"].as_str();
         let code = error["code"].as_u64().and_then(|code| u32::try_from(code).ok());
-        let Some((name, code)) = error["name"].as_str().zip(code) else {
+        let (Some(name), Some(code)) = (name, code) else {
             return Err(Error::Invalid(format!("the error {error} needs a `name` and a `code`")));
         };
-        let fields = error.get("fields").map_or(Type::Object(Vec::new()), parse);
+        let fields = match error.get("fields") {
+            Some(fields) => parse(fields),
+            None => Type::Object(Vec::new()),
+        };
         Ok(Self { name: name.to_owned(), code, description: description(error), fields })
     }
 }
 
 impl Variant {
     fn parse(schema: &Value) -> Self {
-        let aliases = schema["x-aliases"].as_array().into_iter().flatten();
         Self {
             ty: parse(schema),
             description: description(schema),
             returns: schema["x-returns"].as_str().map(str::to_owned),
-            aliases: aliases.filter_map(Value::as_str).map(str::to_owned).collect(),
+            aliases: strings(&schema["x-aliases"]),
             key: key_path(schema),
             schema: schema.clone(),
         }
     }
 
-    /// Returns the variant as `"name"` or `{"name":content}`. `None` if it has another form.
+    /// Returns the variant as `"name"` or `{"name":content}`. Returns `None` for any other form.
     pub(crate) fn operation(&self) -> Option<Operation<'_>> {
         match self.ty.outline() {
             Type::Constant(name) => Some(Operation { name, argument: None, variant: self }),
@@ -132,32 +142,38 @@ impl Variant {
 
 /// Parses a JSON Schema as schemars writes it. Other forms become [`Type::Any`].
 pub(crate) fn parse(schema: &Value) -> Type {
-    let Value::Object(fields) = schema else {
+    let Value::Object(keywords) = schema else {
         return Type::Any;
     };
-    if let Some(constant) = fields.get("const") {
-        return of_constant(constant);
+    if let Some(constant) = keywords.get("const") {
+        return constant_type(constant);
     }
-    if let Some(Value::Array(values)) = fields.get("enum") {
-        return Type::OneOf(values.iter().map(constant).collect());
+    if let Some(Value::Array(values)) = keywords.get("enum") {
+        return Type::OneOf(values.iter().map(constant_variant).collect());
     }
-    let list = |name| fields.get(name).and_then(Value::as_array);
-    let has_properties = fields.contains_key("properties");
+
+    // Several keywords can describe the same value. Each of them adds a part.
+    let has_properties = keywords.contains_key("properties");
     let mut parts = Vec::new();
-    parts.extend(fields.get("$ref").and_then(Value::as_str).map(referred).map(Type::Named));
-    for alternatives in [list("oneOf"), list("anyOf")].into_iter().flatten() {
-        // A flattened enum has fields beside its variants.
+    if let Some(reference) = schema["$ref"].as_str() {
+        parts.push(Type::Named(references::type_name(reference)));
+    }
+    for keyword in ["oneOf", "anyOf"] {
+        let Some(alternatives) = schema[keyword].as_array() else { continue };
+        // A flattened enum has fields beside its variants, so the variants alone are not its outline.
         if parts.is_empty() && has_properties {
             parts.push(Type::Any);
         }
-        parts.push(Type::OneOf(alternatives.iter().flat_map(variants).collect()));
+        parts.push(Type::OneOf(alternatives.iter().flat_map(parse_alternative).collect()));
     }
     if parts.is_empty() || has_properties {
-        parts.push(own_type(fields));
-    } else if fields.get("type").is_some_and(|name| name == "object") {
-        parts.extend(other_keys(fields));
+        parts.push(declared_type(keywords));
+    } else if schema["type"] == "object"
+        && let Some(map) = other_keys(keywords)
+    {
+        parts.push(map);
     }
-    parts.extend(list("allOf").into_iter().flatten().map(parse));
+    parts.extend(items(&schema["allOf"]).map(parse));
     if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
 }
 
@@ -171,140 +187,146 @@ pub(crate) fn is_public(schema: &Value) -> bool {
     schema["x-visitors"] == true
 }
 
-/// Returns the path to the key in the JSON Schema of a command, query or message.
+/// Returns the field path to the partition key in the JSON Schema of a command, query or message.
 pub(crate) fn key_path(schema: &Value) -> Option<Vec<String>> {
-    let names = schema["x-key"].as_array()?.iter();
-    names.map(|name| name.as_str().map(str::to_owned)).collect()
+    let names = schema["x-key"].as_array()?;
+    names.iter().map(|name| name.as_str().map(str::to_owned)).collect()
 }
 
-/// Returns the name in a reference, which is a JSON pointer in a URI.
-pub(crate) fn referred(reference: &str) -> String {
-    let mut rest = reference.rsplit('/').next().unwrap_or_default().as_bytes();
-    let mut bytes = Vec::new();
-    while let Some((byte, after)) = rest.split_first() {
-        let digits = after.get(..2).filter(|_| *byte == b'%');
-        let escaped = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
-        bytes.push(escaped.unwrap_or(*byte));
-        rest = if escaped.is_some() { &after[2..] } else { after };
-    }
-    String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
+/// Returns the strings in a JSON array, and skips its other items.
+pub(crate) fn strings(array: &Value) -> Vec<String> {
+    items(array).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn of_constant(value: &Value) -> Type {
-    let ty = match value {
-        Value::String(text) => return Type::Constant(text.clone()),
+/// Parses the value of the keyword `const`.
+fn constant_type(value: &Value) -> Type {
+    let exact = match value {
+        Value::String(string) => return Type::Constant(string.clone()),
         Value::Array(_) | Value::Object(_) => return Type::Any,
         Value::Null => Type::Null,
         Value::Bool(_) => Type::Boolean,
-        Value::Number(number) => {
-            number.as_i128().map_or(Type::Number, |it| Type::Integer { min: it, max: it })
-        }
+        Value::Number(number) => match number.as_i128() {
+            Some(integer) => Type::Integer { min: integer, max: integer },
+            None => Type::Number,
+        },
     };
-    Type::All(vec![Type::Any, ty])
+    // The outline of these constants is `Any`. Only clients with exact types use the second part.
+    Type::All(vec![Type::Any, exact])
 }
 
-/// Parses the keyword `type`, and the keywords that belong to it.
-fn own_type(fields: &Map<String, Value>) -> Type {
-    match fields.get("type") {
-        Some(Value::String(name)) => of_type(name, fields),
+/// Parses one value of the keyword `enum`.
+fn constant_variant(value: &Value) -> Variant {
+    Variant::parse(&serde_json::json!({ "const": value }))
+}
+
+/// Parses one item of `oneOf` or `anyOf`. The item can have several variants, because schemars joins
+/// all variants without fields and documentation into one `enum`.
+fn parse_alternative(schema: &Value) -> Vec<Variant> {
+    match parse(schema) {
+        Type::OneOf(variants) if schema.get("enum").is_some() => variants,
+        _ => vec![Variant::parse(schema)],
+    }
+}
+
+/// Parses the keyword `type`, which has one name such as `"string"`, or a list of names.
+fn declared_type(keywords: &Map<String, Value>) -> Type {
+    match keywords.get("type") {
+        Some(Value::String(name)) => basic_type(name, keywords),
         Some(Value::Array(names)) => {
             let names = names.iter().filter_map(Value::as_str);
-            let variant = |name| Variant {
-                ty: of_type(name, fields),
+            let variants = names.map(|name| Variant {
+                ty: basic_type(name, keywords),
                 description: None,
                 returns: None,
                 aliases: Vec::new(),
                 key: None,
                 schema: serde_json::json!({ "type": name }),
-            };
-            Type::OneOf(names.map(variant).collect())
+            });
+            Type::OneOf(variants.collect())
         }
         _ => Type::Any,
     }
 }
 
-fn constant(value: &Value) -> Variant {
-    Variant::parse(&serde_json::json!({ "const": value }))
-}
-
-/// schemars joins the undocumented variants without fields to one `enum`.
-fn variants(schema: &Value) -> Vec<Variant> {
-    match parse(schema) {
-        Type::OneOf(inner) if schema.get("enum").is_some() => inner,
-        _ => vec![Variant::parse(schema)],
-    }
-}
-
-fn of_type(name: &str, schema: &Map<String, Value>) -> Type {
+/// Parses one name of the keyword `type`, together with the keywords that belong to it.
+fn basic_type(name: &str, keywords: &Map<String, Value>) -> Type {
     match name {
         "null" => Type::Null,
         "boolean" => Type::Boolean,
-        "integer" => integer(schema),
+        "integer" => integer(keywords),
         "number" => Type::Number,
         "string" => Type::Text,
-        "array" => match (schema.get("prefixItems"), schema.get("items")) {
-            (Some(Value::Array(items)), _) => Type::Tuple(items.iter().map(parse).collect()),
-            (_, Some(items)) => Type::List(Box::new(parse(items))),
-            _ => Type::List(Box::new(Type::Any)),
-        },
-        "object" => object(schema),
+        "array" => array(keywords),
+        "object" => object(keywords),
         _ => Type::Any,
     }
 }
 
-pub(crate) fn integer(schema: &Map<String, Value>) -> Type {
-    let format = schema.get("format").and_then(Value::as_str).unwrap_or_default();
-    let (is_signed, bits) = match format.strip_prefix("uint") {
-        Some(bits) => (false, bits),
-        None => (true, format.strip_prefix("int").unwrap_or_default()),
-    };
-    // `isize` and `usize` have no number.
-    let bits: u32 = bits.parse().unwrap_or(64).clamp(1, 126);
-    let (min, max) = if is_signed {
-        (-(1_i128 << (bits - 1)), (1_i128 << (bits - 1)) - 1)
-    } else {
-        (0, (1_i128 << bits) - 1)
-    };
-    let bound = |name| {
-        let number = schema.get(name)?;
-        number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from))
-    };
-    let (lower, upper) = (bound("minimum"), bound("maximum"));
-    Type::Integer { min: lower.unwrap_or(min).max(min), max: upper.unwrap_or(max).min(max) }
+/// Returns the range of the `format`, such as `uint32`, narrowed by `minimum` and `maximum`.
+pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
+    let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default();
+    let is_unsigned = format.starts_with("uint");
+    let digits = format.strip_prefix(if is_unsigned { "uint" } else { "int" }).unwrap_or_default();
+    // The formats of `isize` and `usize` have no digits. With 126 bits, the range fits into `i128`.
+    let bits: u32 = digits.parse().unwrap_or(64).clamp(1, 126);
+    let magnitude_bits = if is_unsigned { bits } else { bits - 1 };
+    let mut min = if is_unsigned { 0 } else { -(1_i128 << magnitude_bits) };
+    let mut max = (1_i128 << magnitude_bits) - 1;
+
+    let bound = |keyword: &str| keywords.get(keyword)?.as_number()?.as_i128();
+    if let Some(minimum) = bound("minimum") {
+        min = min.max(minimum);
+    }
+    if let Some(maximum) = bound("maximum") {
+        max = max.min(maximum);
+    }
+    Type::Integer { min, max }
 }
 
-fn object(schema: &Map<String, Value>) -> Type {
-    let properties = schema.get("properties").and_then(Value::as_object);
-    let Some(properties) = properties.filter(|properties| !properties.is_empty()) else {
-        return other_keys(schema).unwrap_or(Type::Object(Vec::new()));
-    };
-    let required = schema.get("required").and_then(Value::as_array);
-    let is_required =
-        |name: &str| required.into_iter().flatten().any(|required| required.as_str() == Some(name));
-    let mut fields: Vec<Field> = properties
-        .iter()
-        .map(|(name, schema)| Field {
-            name: name.clone(),
-            ty: parse(schema),
-            is_required: is_required(name),
-            description: description(schema),
-        })
-        .collect();
-    // Required fields first, each group by name.
-    fields.sort_by_key(|field| !field.is_required);
-    match other_keys(schema) {
-        Some(map) => Type::All(vec![Type::Object(fields), map]),
-        None => Type::Object(fields),
+fn array(keywords: &Map<String, Value>) -> Type {
+    if let Some(Value::Array(tuple_items)) = keywords.get("prefixItems") {
+        return Type::Tuple(tuple_items.iter().map(parse).collect());
+    }
+    match keywords.get("items") {
+        Some(item) => Type::List(Box::new(parse(item))),
+        None => Type::List(Box::new(Type::Any)),
     }
 }
 
-/// Returns the keys of an object that are not among its fields, as a map.
-fn other_keys(schema: &Map<String, Value>) -> Option<Type> {
-    let patterns = schema.get("patternProperties").and_then(Value::as_object);
-    let values = patterns.and_then(|patterns| patterns.values().next());
-    let values = values.or_else(|| schema.get("additionalProperties"));
-    let values = values.or_else(|| schema.get("unevaluatedProperties"))?;
-    (values != false).then(|| Type::Map(Box::new(parse(values))))
+fn object(keywords: &Map<String, Value>) -> Type {
+    let properties = keywords.get("properties").and_then(Value::as_object);
+    let required = keywords.get("required").map(strings).unwrap_or_default();
+    let mut fields = Vec::new();
+    for (name, schema) in properties.into_iter().flatten() {
+        fields.push(Field {
+            name: name.clone(),
+            ty: parse(schema),
+            is_required: required.contains(name),
+            description: description(schema),
+        });
+    }
+    // The required fields come first. The sort is stable, so each group stays ordered by name.
+    fields.sort_by_key(|field| !field.is_required);
+    match other_keys(keywords) {
+        None => Type::Object(fields),
+        Some(map) if fields.is_empty() => map,
+        Some(map) => Type::All(vec![Type::Object(fields), map]),
+    }
+}
+
+/// Returns a [`Type::Map`] for the keys of an object that are not among its fields, if the schema
+/// describes such keys.
+fn other_keys(keywords: &Map<String, Value>) -> Option<Type> {
+    let patterns = keywords.get("patternProperties").and_then(Value::as_object);
+    let value_schema = patterns
+        .and_then(|patterns| patterns.values().next())
+        .or_else(|| keywords.get("additionalProperties"))
+        .or_else(|| keywords.get("unevaluatedProperties"))?;
+    // The schema `false` forbids other keys.
+    if value_schema == false {
+        return None;
+    }
+    Some(Type::Map(Box::new(parse(value_schema))))
 }
 
 /// Returns the description, without the brackets of links in Rust's documentation.

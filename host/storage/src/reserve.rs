@@ -59,7 +59,8 @@ impl Reserve {
     /// Creates a reserve of `bytes`. With 0 there is no reserve, and the level is always
     /// [`Level::Enough`].
     pub fn new(disk: Arc<dyn Disk>, bytes: u64) -> Self {
-        let (level, is_tight) = Default::default();
+        let level = AtomicU8::new(Level::Enough as u8);
+        let is_tight = AtomicBool::new(false);
         Self { inner: Arc::new(ReserveInner { disk, bytes, level, is_tight }) }
     }
 
@@ -144,7 +145,8 @@ impl Reserve {
             self.set(self.level().min(Level::Low), free);
         }
         let is_tight = free < needs.copyable.min(bytes.saturating_mul(AMPLE_RESERVES));
-        if !self.inner.is_tight.swap(is_tight, Ordering::Relaxed) && is_tight {
+        let was_tight = self.inner.is_tight.swap(is_tight, Ordering::Relaxed);
+        if is_tight && !was_tight {
             tracing::warn!(
                 free,
                 "the disk has less free space than data, so commands run one at a time"

@@ -1,4 +1,6 @@
-//! A temporary file for the writes of a trial that do not fit into memory.
+//! A temporary file for the writes of a dry run that do not fit into memory, such as those of a large migration.
+//!
+//! Reads see these writes on top of a view of the real state, which stays unchanged.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -49,6 +51,7 @@ impl ScratchFile {
             Ok(redb_file::open(FILE, removal.0.open_database(FILE)?, CACHE_BYTES, false)?)
         })?;
         let file = Self { base, database, _removal: removal };
+        // Creates the table.
         file.write(&Overlay::new())?;
         Ok(file)
     }
@@ -104,9 +107,14 @@ impl ScratchFile {
 
 impl StateView for ScratchFile {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        self.written(key)?.map_or_else(|| self.base.get(key), Ok)
+        match self.written(key)? {
+            Some(written) => Ok(written),
+            None => self.base.get(key),
+        }
     }
 
+    /// Reads the file's writes in chunks. Each chunk is laid over the base for its own range of keys, and then the
+    /// range that is left shrinks.
     fn scan(
         &self,
         start: &[u8],
@@ -126,8 +134,12 @@ impl StateView for ScratchFile {
                     last_visit
                 })
             };
-            // A full chunk covers only the keys up to its last one.
-            let mut keys = chunk.iter().map(|(key, _)| key).filter(|_| chunk.len() == limit);
+            if chunk.len() < limit {
+                // The file has no further writes, so this chunk covers all that is left of the range.
+                return scan(&start, end.as_deref()).map(drop);
+            }
+            // A full chunk covers only the keys up to the last one that was read.
+            let mut keys = chunk.iter().map(|(key, _)| key);
             match (order, keys.next(), keys.next_back()) {
                 (Order::Ascending, _, Some(last)) => {
                     let next = key_after(last);
@@ -146,6 +158,7 @@ impl StateView for ScratchFile {
     }
 }
 
+/// Turns an error or a panic of redb into a fault.
 fn guarded<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, Fault> {
     let result = catch_panic(work).and_then(|result| result.map_err(|error| error.to_string()));
     result.map_err(|reason| Fault::new(format!("{FILE}: {reason}")))

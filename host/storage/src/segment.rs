@@ -66,12 +66,12 @@ pub enum SegmentError {
 impl Segment {
     /// Returns the index of the first entry.
     pub fn first(&self) -> u64 {
-        self.entries.first().map_or(0, |it| it.entry.position.index)
+        self.entries.first().map_or(0, |committed| committed.entry.position.index)
     }
 
     /// Returns the index of the last entry.
     pub fn last(&self) -> u64 {
-        self.entries.last().map_or(0, |it| it.entry.position.index)
+        self.entries.last().map_or(0, |committed| committed.entry.position.index)
     }
 
     pub fn encode(&self) -> Vec<u8> {

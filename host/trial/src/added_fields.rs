@@ -2,51 +2,66 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, from_str};
+
+// One level of JSON. The values stay text, because parsing could round a number.
+type Object<'a> = BTreeMap<String, &'a RawValue>;
+type Array<'a> = Vec<&'a RawValue>;
 
 /// Names of the fields that the schema of the new module adds.
 ///
-/// The schemas tell a new field from another entry in a map, and from an optional field that now has a
-/// value. Those are different answers.
+/// The JSON alone would not do: a new key in a map, or a value in an optional field, also looks like an added field.
+/// But these make a different answer.
 #[derive(Debug, Default)]
 pub(crate) struct AddedFields(BTreeSet<String>);
 
 impl AddedFields {
     pub(crate) fn between(old_schema: &Value, new_schema: &Value) -> Self {
-        let [mut old, mut new] = [BTreeMap::new(), BTreeMap::new()];
-        count_fields(old_schema, &mut old);
-        count_fields(new_schema, &mut new);
-        let added =
-            new.into_iter().filter(|(name, count)| old.get(name).is_none_or(|old| old < count));
-        Self(added.map(|(name, _)| name.to_owned()).collect())
+        let mut old_counts = BTreeMap::new();
+        let mut new_counts = BTreeMap::new();
+        count_fields(old_schema, &mut old_counts);
+        count_fields(new_schema, &mut new_counts);
+        let mut added = BTreeSet::new();
+        for (name, new_count) in new_counts {
+            // A name counts as added even if other types of the old schema have it.
+            let old_count = old_counts.get(name).copied().unwrap_or(0);
+            if new_count > old_count {
+                added.insert(name.to_owned());
+            }
+        }
+        Self(added)
     }
 
     /// Returns true if the JSON text `would` is `was` with some of these fields added.
     pub(crate) fn explain(&self, was: &str, would: &str) -> bool {
-        // Parsing limits the depth, and so the recursion.
-        was != would && serde_json::from_str::<Value>(was).is_ok() && self.extends(was, would)
+        // Parsing refuses deeply nested JSON, which limits the recursion of `extends`.
+        was != would && from_str::<Value>(was).is_ok() && self.extends(was, would)
     }
 
+    /// Like [`Self::explain`], but also true for equal texts.
     fn extends(&self, was: &str, would: &str) -> bool {
-        // Numbers stay text, because a float cannot hold all of them.
-        type Object<'a> = BTreeMap<String, &'a RawValue>;
-        type Array<'a> = Vec<&'a RawValue>;
-        use serde_json::from_str;
         if was == would {
-            true
-        } else if let (Ok(was), Ok(would)) = (from_str::<Object>(was), from_str::<Object>(would)) {
-            was.keys().all(|name| would.contains_key(name))
-                && would.iter().all(|(name, would)| match was.get(name) {
-                    Some(was) => self.extends(was.get(), would.get()),
-                    None => self.0.contains(name),
-                })
-        } else if let (Ok(was), Ok(would)) = (from_str::<Array>(was), from_str::<Array>(would)) {
-            was.len() == would.len()
-                && was.iter().zip(would).all(|(was, would)| self.extends(was.get(), would.get()))
-        } else {
-            false
+            return true;
         }
+        if let (Ok(was), Ok(would)) = (from_str::<Object<'_>>(was), from_str::<Object<'_>>(would)) {
+            return self.extends_object(&was, &would);
+        }
+        if let (Ok(was), Ok(would)) = (from_str::<Array<'_>>(was), from_str::<Array<'_>>(would)) {
+            let mut items = was.iter().zip(&would);
+            return was.len() == would.len()
+                && items.all(|(was, would)| self.extends(was.get(), would.get()));
+        }
+        false
+    }
+
+    fn extends_object(&self, was: &Object<'_>, would: &Object<'_>) -> bool {
+        let keeps_all_fields = was.keys().all(|name| would.contains_key(name));
+        keeps_all_fields
+            && would.iter().all(|(name, would)| match was.get(name) {
+                Some(was) => self.extends(was.get(), would.get()),
+                None => self.0.contains(name),
+            })
     }
 }
 

@@ -1,4 +1,5 @@
-//! Compares the answers of the replaced module (`was`) with those of the new one (`would`).
+//! Compares the answers of two modules to the same commands. `was` is the answer that the replaced module gave, and
+//! `would` is the answer that the new module would give.
 
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::ModuleHash;
@@ -14,11 +15,11 @@ pub struct Comparison {
     /// The same as `new` if no module was active.
     pub replaced: ModuleHash,
     pub new: ModuleHash,
-    /// Only clients of a module with the codec `json` can skip a field that they do not know.
+    /// `None` unless the replaced module has the codec `json`. Only its clients can skip a field that they do not know.
     added_fields: Option<AddedFields>,
 }
 
-/// An operation whose client would get another answer.
+/// An operation whose client would get a different answer.
 #[derive(Debug)]
 pub struct Difference<'a> {
     /// Position of the operation in its entry.
@@ -37,22 +38,29 @@ impl Comparison {
         new: ModuleHash,
     ) -> Result<Self, Fault> {
         let active = query::active_module(before)?;
-        let schemas = Schema::stored(before, None)?.zip(Schema::stored(copy, Some(new))?);
-        let added = schemas.map(|(old, new)| AddedFields::between(old.document(), new.document()));
+        let old_schema = Schema::stored(before, None)?;
+        let new_schema = Schema::stored(copy, Some(new))?;
+        let added = match (old_schema, new_schema) {
+            (Some(old), Some(new)) => AddedFields::between(old.document(), new.document()),
+            _ => AddedFields::default(),
+        };
         let is_json = active.as_ref().is_some_and(|active| active.manifest.codec == "json");
+        let added_fields = if is_json { Some(added) } else { None };
         let replaced = active.map_or(new, |active| active.hash);
-        Ok(Self { replaced, new, added_fields: is_json.then(|| added.unwrap_or_default()) })
+        Ok(Self { replaced, new, added_fields })
     }
 
-    /// Changes an entry for the state with the new module. A command with an idempotency key names its module,
-    /// and is refused by any other.
+    /// Addresses an entry's commands to the new module.
+    ///
+    /// A command with an idempotency key names its module, and any other module refuses it. A command that the
+    /// replaced module refused for this reason gets a wrong module here too, so that both results are the same.
     pub fn address(&self, entry: &mut Entry) {
         for operation in &mut entry.operations {
             if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
                 operation
             {
-                header.module =
-                    if header.module == self.replaced { self.new } else { self.replaced };
+                let was_accepted = header.module == self.replaced;
+                header.module = if was_accepted { self.new } else { self.replaced };
             }
         }
     }
@@ -64,13 +72,16 @@ impl Comparison {
         was: &'a [OperationResult],
         would: &'a [OperationResult],
     ) -> impl Iterator<Item = Difference<'a>> {
-        let results = (0..).zip(&entry.operations).zip(was.iter().zip(would));
-        results.filter_map(|((position, operation), (was, would))| {
+        let operations = (0..).zip(&entry.operations);
+        let results = was.iter().zip(would);
+        operations.zip(results).filter_map(|((position, operation), (was, would))| {
             if !is_request(operation) || was == would {
                 return None;
             }
-            let payloads = payload_of(was).zip(payload_of(would));
-            let is_extended = payloads.is_some_and(|(was, would)| self.is_extended(was, would));
+            let is_extended = match (payload_of(was), payload_of(would)) {
+                (Some(was), Some(would)) => self.is_extended(was, would),
+                _ => false,
+            };
             Some(Difference { position, was, would, is_extended })
         })
     }
@@ -96,8 +107,8 @@ pub fn is_request(operation: &Operation) -> bool {
     }
 }
 
-/// Returns true for the reserved commands that set a place or carry messages. Their responses have numbers and hashes
-/// of the library. The reports of workers are reserved too, but their responses reach the application.
+/// Returns true for the reserved commands that assign a partition or carry messages. Their responses have only the
+/// library's own numbers and hashes. The reports of workers are reserved too, but their responses reach the application.
 fn is_for_the_library(payload: &[u8]) -> bool {
     payload.strip_prefix(br#"{"quorate."#).is_some_and(|name| !name.starts_with(b"jobs."))
 }

@@ -1,8 +1,9 @@
-//! Payloads and results as text for people.
+//! Shows payloads and results as text, for the reports of a trial. A payload may be binary, so only its module can
+//! convert it to JSON.
 
-use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn};
+use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn, PayloadKind};
 use quorate_core::result::{OperationResult, Response};
-use quorate_engine::{Engine, PayloadKind};
+use quorate_engine::Engine;
 
 /// Time for a module to convert one payload, in ticks of the query engine.
 const CONVERSION_TICKS: u64 = 5;
@@ -13,7 +14,7 @@ pub struct PayloadText<'a> {
     pub engine: &'a Engine,
     pub module: ModuleHash,
     pub limits: &'a ModuleLimits,
-    /// Longer texts are cut.
+    /// Longer strings are truncated.
     pub bytes_max: usize,
 }
 
@@ -26,24 +27,24 @@ impl PayloadText<'_> {
             Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
             _ => None,
         };
-        self.cut(json.unwrap_or_else(|| hex::encode(payload)))
+        self.truncate(json.unwrap_or_else(|| hex::encode(payload)))
     }
 
     pub fn result(&self, result: &OperationResult) -> String {
         let OperationResult::Responded { response, .. } = result else {
-            return self.cut(format!("{result:?}"));
+            return self.truncate(format!("{result:?}"));
         };
         match response {
             Response::Success(payload) => self.payload(PayloadKind::Response, payload),
             Response::ApplicationError { code, payload } => {
-                format!("error {code}: {}", self.payload(PayloadKind::ApplicationError, payload))
+                format!("error {code}: {}", self.payload(PayloadKind::Error, payload))
             }
             Response::Trapped(trap) => format!("trapped: {}", trap.slug()),
             Response::Void => "void".to_owned(),
         }
     }
 
-    fn cut(&self, mut text: String) -> String {
+    fn truncate(&self, mut text: String) -> String {
         if text.len() > self.bytes_max {
             text.truncate(text.floor_char_boundary(self.bytes_max));
             text.push('…');

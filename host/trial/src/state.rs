@@ -1,4 +1,4 @@
-//! A copy of the state, and the activation of a module in it.
+//! The copy of the state on which a module is tried, and the activation of the module there. Both bypass the log.
 
 use std::sync::Arc;
 
@@ -20,15 +20,21 @@ pub trait TrialState {
     /// `None` deletes a key.
     fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>);
 
-    /// Stores a module without operations, because the limit on stored modules does not matter here.
+    /// Writes a module's code directly. An upload by operations could exceed the limit on stored modules, which does
+    /// not matter here.
     fn store_module(&self, hash: ModuleHash, code: &[u8]) {
         let chunks = stored_modules::chunks(code);
         let total = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
         let record = ModuleRecord { total, present: total, bytes: code.len() as u64 };
         self.write([(keys::module(hash), Some(record.to_bytes().into()))]);
-        self.write((0..).zip(chunks).map(|(n, it)| (keys::module_chunk(hash, n), Some(it.into()))));
+        let numbered_chunks = (0..).zip(chunks);
+        self.write(
+            numbered_chunks
+                .map(|(number, chunk)| (keys::module_chunk(hash, number), Some(chunk.into()))),
+        );
     }
 
+    /// Applies an entry, and stores its writes. The returned result no longer has them.
     fn apply(
         &self,
         modules: &dyn Modules,
@@ -50,27 +56,41 @@ pub trait TrialState {
     }
 }
 
-/// Activates a module in a copy, with all steps of its migration. The caller may wait or give up between them.
+/// Activates a module in a copy, one [step](Activation::step) at a time. The caller may wait or stop between steps.
+///
+/// The first step applies the activating operation. Each further step continues the migration, or undoes it after
+/// a `failure`. Once no step follows, the module is active unless `failure` or `is_refused` is set.
 #[derive(Debug)]
 pub struct Activation<'a, S> {
     state: &'a S,
+    /// The operation of the next step.
     next: Operation,
     /// The replicated time before the first step.
     time_us: u64,
+    /// Number of steps so far.
     pub steps: u32,
+    /// Fuel that these steps have used.
     pub fuel: u64,
     pub failure: Option<NotActivated>,
-    /// The state is being migrated to another module.
+    /// The activation could not begin, because a migration to a different module is in progress.
     pub is_refused: bool,
 }
 
 impl<'a, S: TrialState> Activation<'a, S> {
     pub fn new(state: &'a S, operation: Operation) -> Result<Self, Fault> {
-        let (next, time_us) = (operation, query::meta(&*state.view())?.time_us);
-        Ok(Self { state, next, time_us, steps: 0, fuel: 0, failure: None, is_refused: false })
+        let time_us = query::meta(&*state.view())?.time_us;
+        Ok(Self {
+            state,
+            next: operation,
+            time_us,
+            steps: 0,
+            fuel: 0,
+            failure: None,
+            is_refused: false,
+        })
     }
 
-    /// Returns true if another step follows. After a failure, the steps undo the migration.
+    /// Runs one step. Returns true if another step follows.
     pub fn step(&mut self, modules: &dyn Modules, seed: [u8; 16]) -> Result<bool, Fault> {
         // With time 0, the replicated clock advances by a microsecond.
         let entry = Entry { time_us: 0, seed, operations: vec![self.next.clone()] };
@@ -82,11 +102,13 @@ impl<'a, S: TrialState> Activation<'a, S> {
             Some(OperationResult::Refused(_)) if self.steps == 1 => self.is_refused = true,
             _ => {}
         }
-        if let Some(number) = applied.migration_step.filter(|_| !self.is_refused) {
+        if !self.is_refused
+            && let Some(number) = applied.migration_step
+        {
             self.next = Operation::MigrationStep { number };
             return Ok(true);
         }
-        // The replaced module does not get these entries, but both modules must see the same time.
+        // Reset the clock. The replaced module does not get these entries, but both modules must see the same time.
         self.state.change_meta(|meta| meta.time_us = self.time_us)?;
         Ok(false)
     }

@@ -1,4 +1,8 @@
-//! The work that a module's tables do while commands run (docs/internals/module-abi.md, "Background work").
+//! Reports the background work of a module's tables (docs/internals/module-abi.md, "Background work").
+//!
+//! After an activation, the module's library converts old rows and fills staged indexes, while commands keep running.
+//! It does this in small steps, each run by a timer. This file reads these timers, and asks the module for its
+//! progress.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,8 +19,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::entries;
 
+/// Tag of the call that asks a module for its progress.
 const DESCRIBE_BACKGROUND_WORK: u8 = 19;
-/// The error of an activation that needs the end of the background work.
+/// Error code of an activation that must wait until the background work has ended.
 const WORK_PENDING: u32 = 0xffff_0013;
 /// Prefix of the keys under which the libraries note duplicates.
 const DUPLICATES: &[u8] = b"quorate.duplicates\0";
@@ -26,20 +31,21 @@ const DUPLICATES: &[u8] = b"quorate.duplicates\0";
 pub struct TableActivity {
     pub table: String,
     pub work: Option<TableWork>,
-    /// The first pairs of rows that have the same field in a staged unique index.
+    /// The first pairs of rows that have the same value in a staged unique index.
     pub duplicates: Vec<DuplicateRows>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableWork {
-    /// Rows are converted if this version is less than `newest`.
+    /// The oldest version that a row may have. Rows are being converted if this is less than `newest`.
     pub oldest: u32,
+    /// The version in which the module writes rows.
     pub newest: u32,
     /// The staged indexes that are not complete.
     pub filling: Vec<String>,
     /// Rows that have been visited.
     pub done: u64,
-    /// Rows that have been counted. The count precedes the first visit.
+    /// Rows that have been counted. They are counted before the first one is visited.
     pub total: u64,
     /// The last step has failed, and is repeated. The log of the module has the reason.
     #[serde(default)]
@@ -63,10 +69,13 @@ impl TableWork {
 impl fmt::Display for TableWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { oldest, newest, filling, done, .. } = self;
-        let converts =
-            (oldest < newest).then(|| format!("converting the rows to version {newest}"));
-        let fills = filling.iter().map(|index| format!("filling the index {index}"));
-        let tasks: Vec<_> = converts.into_iter().chain(fills).collect();
+        let mut tasks = Vec::new();
+        if oldest < newest {
+            tasks.push(format!("converting the rows to version {newest}"));
+        }
+        for index in filling {
+            tasks.push(format!("filling the index {index}"));
+        }
         write!(f, "{}, {done} of {} rows", tasks.join(" and "), done + self.rows_left())
     }
 }
@@ -88,7 +97,9 @@ pub fn timers(state: &dyn StateView) -> Result<Vec<BackgroundTimer>, Fault> {
     for (key, _) in entries::batch(state, &prefix, &[])? {
         if let Some(Timer { due_us, first_due_us, .. }) = records::read(state, &key)? {
             let name = key[name_start..].to_vec();
-            timers.push(BackgroundTimer { name, due_us, has_failed: first_due_us != due_us });
+            // A timer that fails is postponed.
+            let has_failed = first_due_us != due_us;
+            timers.push(BackgroundTimer { name, due_us, has_failed });
         }
     }
     Ok(timers)
@@ -99,17 +110,33 @@ pub fn is_too_early(why: &NotActivated) -> bool {
     matches!(why, NotActivated::Failed(Response::ApplicationError { code: WORK_PENDING, .. }))
 }
 
-/// Asks the active module. Blocks, but runs no code of the module if the state shows that there is nothing to report.
+/// Returns the tables that have work left, or duplicates. Blocks. Calls the active module only if the state shows that
+/// there is something to report.
 pub fn activities(
     state: &Arc<dyn StateView>,
     modules: &dyn Modules,
 ) -> Result<Vec<TableActivity>, Fault> {
     let timers = timers(&**state)?;
-    let has_notes = entries::first(&**state, &[&[MODULE_DATA], DUPLICATES].concat())?.is_some();
-    let Some(active) = query::active_module(&**state)?.filter(|_| has_notes || !timers.is_empty())
-    else {
+    let duplicates_prefix = [&[MODULE_DATA], DUPLICATES].concat();
+    let has_duplicates = entries::first(&**state, &duplicates_prefix)?.is_some();
+    if timers.is_empty() && !has_duplicates {
         return Ok(Vec::new());
-    };
+    }
+    let mut tables = ask_active_module(state, modules)?;
+    for TableActivity { table, work, .. } in &mut tables {
+        let Some(work) = work else { continue };
+        let name = TimerEvent::Module(&[BACKGROUND_TIMER, table.as_bytes()].concat()).name();
+        work.failing = timers.iter().any(|timer| timer.name == name && timer.has_failed);
+    }
+    Ok(tables)
+}
+
+/// Returns no tables if the module gives no valid answer.
+fn ask_active_module(
+    state: &Arc<dyn StateView>,
+    modules: &dyn Modules,
+) -> Result<Vec<TableActivity>, Fault> {
+    let Some(active) = query::active_module(&**state)? else { return Ok(Vec::new()) };
     if !modules.is_loaded(active.hash) {
         query::load_module(&**state, modules, active.hash)?;
     }
@@ -120,12 +147,5 @@ pub fn activities(
     let mut context = CallContext::new(Arc::clone(state), Access::Reads, limits);
     let called = instance.call(Export::Apply, &input, fuel, &mut context)?;
     let Ok(ModuleReturn::Success(response)) = called.outcome else { return Ok(Vec::new()) };
-    let mut tables: Vec<TableActivity> = serde_json::from_slice(&response).unwrap_or_default();
-    for TableActivity { table, work, .. } in &mut tables {
-        let name = TimerEvent::Module(&[BACKGROUND_TIMER, table.as_bytes()].concat()).name();
-        if let Some(work) = work {
-            work.failing = timers.iter().any(|timer| timer.name == name && timer.has_failed);
-        }
-    }
-    Ok(tables)
+    Ok(serde_json::from_slice(&response).unwrap_or_default())
 }

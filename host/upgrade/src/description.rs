@@ -1,31 +1,44 @@
-//! A module's description of the data that it stores (docs/internals/module-abi.md, "Stored types").
+//! A module's description of the data that it stores. The module returns it as JSON
+//! (docs/internals/module-abi.md, "Stored types").
 
 use serde::Deserialize;
+use serde_json::Value;
+
+use crate::change::DataPath;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Description {
+    /// `rust` or `typescript`.
     pub(crate) language: String,
     pub(crate) collections: Vec<Collection>,
-    /// Places whose data the module gives up.
+    /// The data that the module drops on purpose.
     #[serde(default)]
-    pub(crate) dropped: Vec<String>,
-    /// The module ignores timers of other kinds than those in `collections`.
+    pub(crate) dropped: Vec<DataPath>,
+    /// The module ignores any kind of timers that is not in `collections`.
     #[serde(default)]
     pub(crate) lists_timers: bool,
-    /// The module refuses a migration that would leave out another one.
+    /// The module itself refuses a migration that would skip the migration of a version in between.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
-    /// From this state version on, only upgrades of rows lead to the module's own one.
+    /// The oldest state version from which the module needs no migration, but only upgrades of rows.
     pub(crate) upgrades_from: Option<u32>,
 }
 
+/// Timers have their own names, so a collection and a kind of timers can share a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Namespace {
+    Data,
+    Timers,
+}
+
+/// A named part of the data, such as a map or a table, or a kind of timers.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Collection {
     pub(crate) name: String,
-    /// Empty if the module does not describe its types.
+    /// For example `map`, `index` or `timers`. Empty if the module does not describe its types.
     pub(crate) kind: String,
-    /// The bytes between the name and the key of a row. Other entries are the library's own.
+    /// The bytes between the name and the key of a row. Entries without them belong to the library.
     #[serde(default)]
     pub(crate) rows: Vec<u8>,
     #[serde(default)]
@@ -38,6 +51,7 @@ pub(crate) struct Collection {
     upgrades: Vec<RowUpgrade>,
 }
 
+/// A function of the module that converts older rows to `version`.
 #[derive(Debug, Deserialize)]
 pub(crate) struct RowUpgrade {
     pub(crate) version: u32,
@@ -55,12 +69,36 @@ pub(crate) enum Type {
     Fields(Vec<Member>),
     Variants(Vec<Member>),
     Union(Vec<Type>),
+    /// For example `u32`, `string` or `null`. `any` stands for a type that the module cannot describe.
     #[serde(untagged)]
     Scalar(String),
 }
 
-/// A field or variant: its name and its aliases, in any order, and its type.
-pub(crate) type Member = (Vec<String>, Type);
+/// A field of a struct, or a variant of an enum. In JSON, it is the array `[names, type]`.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "(Vec<String>, Type)")]
+pub(crate) struct Member {
+    /// The name and its aliases, in any order.
+    pub(crate) names: Vec<String>,
+    pub(crate) value_type: Type,
+}
+
+impl From<(Vec<String>, Type)> for Member {
+    fn from((names, value_type): (Vec<String>, Type)) -> Self {
+        Self { names, value_type }
+    }
+}
+
+impl Member {
+    pub(crate) fn shares_name_with(&self, other: &Self) -> bool {
+        self.names.iter().any(|name| other.names.contains(name))
+    }
+
+    /// Returns the string that stands for a variant without content.
+    pub(crate) fn name_as_json(&self) -> Option<Value> {
+        self.names.first().cloned().map(Value::String)
+    }
+}
 
 impl Default for Type {
     fn default() -> Self {
@@ -69,9 +107,10 @@ impl Default for Type {
 }
 
 impl Description {
-    /// Timers have names of their own, so a collection can have the same one.
-    pub(crate) fn find(&self, name: &str, is_timers: bool) -> Option<&Collection> {
-        self.collections.iter().find(|it| it.name == name && it.is_timers() == is_timers)
+    pub(crate) fn find(&self, name: &str, namespace: Namespace) -> Option<&Collection> {
+        self.collections
+            .iter()
+            .find(|collection| collection.name == name && collection.namespace() == namespace)
     }
 }
 
@@ -87,7 +126,10 @@ impl Collection {
 
     /// Returns the type with which the module reads the rows that `other` writes.
     pub(crate) fn type_for(&self, other: &Self) -> &Type {
-        self.upgrade_for(other).map_or(&self.value, |upgrade| &upgrade.old)
+        match self.upgrade_for(other) {
+            Some(upgrade) => &upgrade.old,
+            None => &self.value,
+        }
     }
 
     /// Returns the first upgrade that the rows of `other` need.
@@ -99,9 +141,21 @@ impl Collection {
         self.kind == "timers"
     }
 
-    /// Returns true if a module can build all entries again.
+    pub(crate) fn namespace(&self) -> Namespace {
+        if self.is_timers() { Namespace::Timers } else { Namespace::Data }
+    }
+
+    pub(crate) fn is_index(&self) -> bool {
+        self.kind == "index"
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.codec == "json"
+    }
+
+    /// Returns true if a module can rebuild all entries from other data, so that they cannot be lost.
     pub(crate) fn is_derived(&self) -> bool {
-        self.kind == "index" || self.kind == "sessions"
+        self.is_index() || self.kind == "sessions"
     }
 }
 
@@ -117,21 +171,31 @@ impl Type {
         is_described && self == other
     }
 
-    /// Calls `visit` for this type and all types in it, each with its place.
-    pub(crate) fn walk<'a>(&'a self, place: &str, visit: &mut impl FnMut(&str, &'a Self)) {
-        visit(place, self);
+    /// Calls `visit` for this type and for all types in it, each with its [`DataPath`]. A member with aliases is
+    /// visited once for each name.
+    pub(crate) fn walk<'a>(&'a self, path: &str, visit: &mut impl FnMut(&str, &'a Self)) {
+        visit(path, self);
         match self {
-            Self::Optional(inner) | Self::List(inner) => inner.walk(place, visit),
-            Self::Map(_, value) => value.walk(&format!("{place}.*"), visit),
+            Self::Optional(inner) | Self::List(inner) => inner.walk(path, visit),
+            Self::Map(_, value) => value.walk(&format!("{path}.*"), visit),
             Self::Tuple(items) | Self::Union(items) => {
-                items.iter().for_each(|item| item.walk(place, visit));
+                for item in items {
+                    item.walk(path, visit);
+                }
             }
             Self::Fields(members) | Self::Variants(members) => {
-                for (names, inner) in members {
-                    names.iter().for_each(|name| inner.walk(&format!("{place}.{name}"), visit));
+                for member in members {
+                    for name in &member.names {
+                        member.value_type.walk(&format!("{path}.{name}"), visit);
+                    }
                 }
             }
             Self::Scalar(_) => {}
         }
     }
+}
+
+/// Returns true for the name of a numeric scalar, such as `u8`, `i64` or `f32`.
+pub(crate) fn is_number(scalar: &str) -> bool {
+    matches!(scalar.as_bytes(), [b'u' | b'i' | b'f', b'0'..=b'9', ..])
 }

@@ -1,32 +1,45 @@
-//! Reads the entries of collections and timers. Keys are those of the replicated state.
+//! Reads the entries of collections and timers from the replicated state. Their keys have this layout:
+//!
+//! ```text
+//! prefix of the namespace | name of the collection | 0 | marker of rows, if any | key of the row
+//! ```
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};
-use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
 
-use crate::description::Collection;
+use crate::description::{Collection, Namespace};
 
 /// Limits of a [`batch`].
 const BATCH_ENTRIES_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Names that [`names`] looks at. A module without collections can have another one in each key.
+/// Limit for [`names`]. In a module that does not use collections, every key may look like a different name.
 const NAMES_MAX: usize = 1000;
 
+/// A key of the state, and its value.
 pub(crate) type Entry = (Vec<u8>, Value);
 
-fn root(is_timers: bool) -> Vec<u8> {
-    if is_timers { keys::timer(&TimerEvent::Module(&[]).name()) } else { vec![MODULE_DATA] }
+fn prefix_of(namespace: Namespace) -> Vec<u8> {
+    match namespace {
+        Namespace::Data => vec![MODULE_DATA],
+        Namespace::Timers => keys::timer(&TimerEvent::Module(&[]).name()),
+    }
 }
 
 impl Collection {
     /// Returns the prefix of all entries.
     pub(crate) fn prefix(&self) -> Vec<u8> {
-        [&root(self.is_timers()), self.name.as_bytes(), &[0]].concat()
+        [&prefix_of(self.namespace()), self.name.as_bytes(), &[0]].concat()
     }
 
-    /// Returns the prefix of the entries with the module's own keys and values.
+    /// Returns the prefix of the rows: the entries with the module's own keys and values.
     pub(crate) fn rows_prefix(&self) -> Vec<u8> {
         [self.prefix(), self.rows.clone()].concat()
+    }
+
+    /// Removes the [`rows_prefix`](Self::rows_prefix) from a key of the state, which must begin with it.
+    pub(crate) fn row_key<'k>(&self, state_key: &'k [u8]) -> &'k [u8] {
+        &state_key[self.rows_prefix().len()..]
     }
 }
 
@@ -46,6 +59,7 @@ pub(crate) fn first(state: &dyn StateView, prefix: &[u8]) -> Result<Option<Entry
     find(state, prefix, |_| true)
 }
 
+/// Returns the first entry with `prefix` whose key is wanted.
 pub(crate) fn find(
     state: &dyn StateView,
     prefix: &[u8],
@@ -68,8 +82,10 @@ pub(crate) fn batch(
     prefix: &[u8],
     previous: &[Entry],
 ) -> Result<Vec<Entry>, Fault> {
-    let start =
-        previous.last().map_or_else(|| prefix.to_vec(), |(key, _)| [key, &[0][..]].concat());
+    let start = match previous.last() {
+        Some((last_key, _)) => key_after(last_key),
+        None => prefix.to_vec(),
+    };
     batch_from(state, prefix, &start)
 }
 
@@ -79,7 +95,8 @@ pub(crate) fn batch_from(
     prefix: &[u8],
     start: &[u8],
 ) -> Result<Vec<Entry>, Fault> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     scan(state, prefix, start, |key, value| {
         entries.push((key.to_vec(), value.clone()));
         bytes += value.len();
@@ -90,9 +107,10 @@ pub(crate) fn batch_from(
 }
 
 /// Returns the names of the collections that have data, or of the kinds of timers that are set.
-pub(crate) fn names(state: &dyn StateView, is_timers: bool) -> Result<Vec<String>, Fault> {
-    let root = root(is_timers);
-    let (mut names, mut start) = (Vec::new(), root.clone());
+pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<String>, Fault> {
+    let root = prefix_of(namespace);
+    let mut names = Vec::new();
+    let mut start = root.clone();
     for _ in 0..NAMES_MAX {
         let mut next = None;
         scan(state, &root, &start, |key, _| {
@@ -101,10 +119,15 @@ pub(crate) fn names(state: &dyn StateView, is_timers: bool) -> Result<Vec<String
         })?;
         let Some(key) = next else { break };
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
-        // The timers of the libraries begin with a zero byte.
-        if !name.is_empty() && name.len() < key.len() {
-            names.extend(str::from_utf8(name).map(str::to_owned));
+        let ends_with_zero = name.len() < key.len();
+        // The libraries' own timers have an empty name: they begin with a zero byte.
+        if ends_with_zero
+            && !name.is_empty()
+            && let Ok(name) = str::from_utf8(name)
+        {
+            names.push(name.to_owned());
         }
+        // Skip all other keys with this name.
         start = [&root, name, &[1]].concat();
     }
     Ok(names)

@@ -1,35 +1,50 @@
-//! Reads stored JSON without rounding its numbers (docs/internals/module-abi.md, "Row versions").
+//! Parses and prints stored rows, and has helpers for their JSON values.
+//!
+//! A row is JSON, preceded by its version if that is not 1: `v2 {"title":"a"}` (docs/internals/module-abi.md, "Row
+//! versions").
+//!
+//! serde_json would round an integer of more than 64 bits to a float, and so hide a change of its value. Therefore
+//! [`parse`] replaces such a *long integer* with a marked string, and [`to_text`] turns that back into a number.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-/// Begins the string that stands for an integer which neither 64 bits nor a float can hold.
+/// Characters of a value that a message shows.
+const SHOWN_CHARS_MAX: usize = 40;
+/// Begins the string that stands for a long integer.
 const LONG_INTEGER: &str = "\u{0}integer ";
 /// The same in JSON, with the opening quote.
 const LONG_INTEGER_JSON: &str = r#""\u0000integer "#;
 
-/// Returns the version of a stored row, and its JSON. Only rows after version 1 begin with their version.
+/// Returns the version of a stored row, and its JSON.
 pub fn split_row_version(stored: &[u8]) -> (u32, &[u8]) {
-    let split = || {
-        let rest = stored.strip_prefix(b"v")?;
-        let space = rest.iter().position(|byte| *byte == b' ')?;
-        let version = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
-        (version > 1).then(|| (version, &rest[space + 1..]))
-    };
-    split().unwrap_or((1, stored))
+    split_explicit_version(stored).unwrap_or((1, stored))
+}
+
+fn split_explicit_version(stored: &[u8]) -> Option<(u32, &[u8])> {
+    let rest = stored.strip_prefix(b"v")?;
+    let space = rest.iter().position(|byte| *byte == b' ')?;
+    let version: u32 = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
+    if version <= 1 {
+        return None;
+    }
+    Some((version, &rest[space + 1..]))
 }
 
 pub(crate) fn version_of(stored: &[u8]) -> u32 {
-    split_row_version(stored).0
+    let (version, _) = split_row_version(stored);
+    version
 }
 
 /// Parses a stored row, without its version.
 pub(crate) fn parse(stored: &[u8]) -> Option<Value> {
-    let mut rest = str::from_utf8(split_row_version(stored).1).ok()?;
+    let (_, json) = split_row_version(stored);
+    let mut rest = str::from_utf8(json).ok()?;
+    // Copy the JSON, and mark its long integers. Strings are copied whole, so that digits in them do not count.
     let mut exact = String::with_capacity(rest.len());
-    while let Some(start) =
-        rest.find(|char: char| char == '"' || char == '-' || char.is_ascii_digit())
-    {
-        let (token, after) = rest[start..].split_at(token_length(&rest[start..])?);
+    let starts_token = |char: char| char == '"' || char == '-' || char.is_ascii_digit();
+    while let Some(start) = rest.find(starts_token) {
+        let length = token_length(&rest[start..])?;
+        let (token, after) = rest[start..].split_at(length);
         exact += &rest[..start];
         if would_be_rounded(token) {
             exact.extend([LONG_INTEGER_JSON, token, "\""]);
@@ -44,20 +59,20 @@ pub(crate) fn parse(stored: &[u8]) -> Option<Value> {
 /// Returns the length of the string or number with which `json` begins.
 fn token_length(json: &str) -> Option<usize> {
     if !json.starts_with('"') {
-        return Some(
-            json.find(|char: char| !"0123456789+-.eE".contains(char)).unwrap_or(json.len()),
-        );
+        let number_end = json.find(|char: char| !"0123456789+-.eE".contains(char));
+        return Some(number_end.unwrap_or(json.len()));
     }
-    let mut at = 1;
+    let mut offset = 1;
     loop {
-        match json.as_bytes().get(at)? {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
+        match json.as_bytes().get(offset)? {
+            b'"' => return Some(offset + 1),
+            b'\\' => offset += 2,
+            _ => offset += 1,
         }
     }
 }
 
+/// Returns true for an integer that neither 64 bits nor a float can hold.
 fn would_be_rounded(token: &str) -> bool {
     let is_integer = token.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
     is_integer
@@ -73,12 +88,26 @@ pub(crate) fn long_integer(value: &Value) -> Option<&str> {
 
 /// The inverse of [`parse`], except for the order of fields.
 pub(crate) fn to_text(value: &Value) -> String {
-    let text = value.to_string();
-    let mut parts = text.split(LONG_INTEGER_JSON);
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| text + &part.replacen('"', "", 1))
+    let marked = value.to_string();
+    let mut pieces = marked.split(LONG_INTEGER_JSON);
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        // The piece begins with the digits of a long integer, and then has the closing quote.
+        text += &piece.replacen('"', "", 1);
+    }
+    text
 }
 
+/// Returns the JSON of a value for a message, shortened if it is long.
+pub(crate) fn shown(value: &Value) -> String {
+    let text = to_text(value);
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
+
+/// Encodes a value as a stored row.
 pub(crate) fn to_row(version: u32, value: &Value) -> Vec<u8> {
     let text = to_text(value);
     if version == 1 { text.into_bytes() } else { format!("v{version} {text}").into_bytes() }
@@ -89,20 +118,41 @@ pub(crate) fn member_pointer(pointer: &str, name: &str) -> String {
     format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
-/// Returns the strings, numbers and booleans in a value, each with its JSON pointer.
-pub(crate) fn scalars<'v>(value: &'v Value, pointer: &str) -> Vec<(String, &'v Value)> {
+/// Returns true for null, `[]` and `{}`, which hold no data.
+pub(crate) fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(Map::is_empty)
+}
+
+/// Returns true for `false`, `""` and 0, the usual defaults.
+pub(crate) fn is_zero(value: &Value) -> bool {
+    *value == false || *value == "" || value.as_f64() == Some(0.0)
+}
+
+/// A string, number or boolean inside a larger value.
+pub(crate) struct Scalar<'v> {
+    /// The JSON pointer to `value`.
+    pub(crate) pointer: String,
+    pub(crate) value: &'v Value,
+}
+
+/// Returns all scalars in `value`, whose own JSON pointer is `pointer`.
+pub(crate) fn scalars<'v>(value: &'v Value, pointer: &str) -> Vec<Scalar<'v>> {
+    let mut found = Vec::new();
     match value {
-        Value::Null => Vec::new(),
+        Value::Null => {}
         Value::Array(items) => {
-            let items = items.iter().enumerate();
-            items.flat_map(|(at, item)| scalars(item, &format!("{pointer}/{at}"))).collect()
+            for (index, item) in items.iter().enumerate() {
+                found.extend(scalars(item, &format!("{pointer}/{index}")));
+            }
         }
         Value::Object(fields) => {
-            let fields = fields.iter();
-            fields
-                .flat_map(|(name, field)| scalars(field, &member_pointer(pointer, name)))
-                .collect()
+            for (name, field) in fields {
+                found.extend(scalars(field, &member_pointer(pointer, name)));
+            }
         }
-        scalar => vec![(pointer.to_owned(), scalar)],
+        _ => found.push(Scalar { pointer: pointer.to_owned(), value }),
     }
+    found
 }

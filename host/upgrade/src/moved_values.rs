@@ -1,7 +1,9 @@
-//! Recognises the values that a migration has moved to another collection, as when it splits a table.
+//! Recognises the values that a migration has moved to another collection, as when it splits a table. Such a value
+//! vanishes from its row, but is not lost.
 //!
-//! Rows may share a string that has moved. But numbers and booleans are often equal by chance, so each one that another
-//! collection has gained stands for only one that a row has lost.
+//! This file counts the scalars (strings, numbers and booleans) that the other collections have gained. A row that has
+//! lost a value then *claims* its scalars. Many rows may claim the same string. But numbers and booleans are often equal
+//! by chance, so each gained one can be claimed only once.
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
@@ -10,95 +12,135 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use quorate_core::state::Fault;
 use serde_json::Value;
 
-use crate::Pair;
-use crate::description::Collection;
+use crate::description::{Collection, Namespace};
 use crate::entries;
-use crate::json::{parse, scalars, to_text};
-use crate::values::is_zero;
+use crate::json::{is_zero, parse, scalars, to_text};
+use crate::pair::Pair;
 
-/// The widths of the fields of fixed length that may precede a string in a key.
+/// The libraries end a string in a key with these two bytes.
+const STRING_END: [u8; 2] = [0, 1];
+/// The possible widths of a fixed-length field in front of a string in a key.
 const KEY_FIELD_BYTES: [usize; 6] = [0, 1, 2, 4, 8, 16];
 
-/// Counts the strings, numbers and booleans that the other collections have gained in values or keys, by their digest.
-pub(crate) struct MovedValues(HashMap<u64, Cell<u32>>);
+pub(crate) struct MovedValues {
+    /// The number of unclaimed copies of each gained scalar, by its digest.
+    gained: HashMap<u64, Cell<u32>>,
+}
 
 impl MovedValues {
+    /// Scans the rows that the migration has written to all collections but `source`.
     pub(crate) fn collect(pair: &Pair<'_>, source: &Collection) -> Result<Self, Fault> {
-        let upgrade = pair.upgrade;
-        let mut moved = Self(HashMap::new());
-        for other in &pair.new.description.collections {
-            if other.name == source.name || other.is_derived() || other.is_timers() {
-                continue;
-            }
-            let prefix = other.rows_prefix();
-            let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
-            while !rows.is_empty() && (upgrade.goes_on)(0) {
-                for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
-                    let own_key = &key[prefix.len()..];
-                    let source_key = [&source.rows_prefix(), own_key].concat();
-                    if upgrade.before.get(&source_key)?.is_none() {
-                        moved.add_key(own_key);
-                    }
-                    // A rollback may have left the same row here.
-                    let was_in_use = pair.old.description.find(&other.name, false).is_some();
-                    let earlier = upgrade.before.get(key)?.filter(|_| was_in_use);
-                    moved.add_value(value, earlier.as_deref());
-                }
-                rows = entries::batch(upgrade.after, &prefix, &rows)?;
+        let mut moved = Self { gained: HashMap::new() };
+        for target in &pair.new.description.collections {
+            if target.name != source.name && !target.is_derived() && !target.is_timers() {
+                moved.add_collection(pair, source, target)?;
             }
         }
         Ok(moved)
     }
 
-    /// Returns true if all parts of a lost value have arrived in other collections. Uses up the numbers and booleans
-    /// that it finds, unless the value also has a string.
+    fn add_collection(
+        &mut self,
+        pair: &Pair<'_>,
+        source: &Collection,
+        target: &Collection,
+    ) -> Result<(), Fault> {
+        let upgrade = pair.upgrade;
+        let prefix = target.rows_prefix();
+        let was_in_use = pair.old.description.find(&target.name, Namespace::Data).is_some();
+        let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
+        while !rows.is_empty() && (upgrade.goes_on)(0) {
+            for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
+                // A value may have moved into the key, unless that is merely the key of a row in `source`.
+                let row_key = &key[prefix.len()..];
+                let source_key = [&source.rows_prefix(), row_key].concat();
+                if upgrade.before.get(&source_key)?.is_none() {
+                    self.add_key(row_key);
+                }
+                // If the old module does not use the collection, a rollback may have left the same row in it. All its
+                // values count as gained then.
+                let earlier = if was_in_use { upgrade.before.get(key)? } else { None };
+                self.add_value(value, earlier.as_deref());
+            }
+            rows = entries::batch(upgrade.after, &prefix, &rows)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if all scalars of a lost value have arrived in other collections. Uses up the copies that it
+    /// finds, unless the value has a string.
     pub(crate) fn claim(&self, value: &Value) -> bool {
-        let parts = scalars(value, "").into_iter().map(|(_, scalar)| scalar);
-        let parts: Vec<_> = parts.filter(|scalar| !is_zero(scalar)).collect();
-        let may_be_shared = parts.iter().any(|scalar| scalar.is_string());
-        let claim_part = |scalar: &Value| {
-            let Some(left) = self.0.get(&digest(scalar)) else { return false };
-            may_be_shared || left.replace(left.get().saturating_sub(1)) > 0
-        };
-        !self.0.is_empty() && parts.into_iter().all(claim_part)
+        if self.gained.is_empty() {
+            return false;
+        }
+        let mut parts = scalars(value, "");
+        parts.retain(|part| !is_zero(part.value));
+        let may_be_shared = parts.iter().any(|part| part.value.is_string());
+        for part in parts {
+            let Some(unclaimed) = self.gained.get(&digest(part.value)) else { return false };
+            if may_be_shared {
+                continue;
+            }
+            if unclaimed.get() == 0 {
+                return false;
+            }
+            unclaimed.set(unclaimed.get() - 1);
+        }
+        true
     }
 
     fn add(&mut self, scalar: &Value) {
-        *self.0.entry(digest(scalar)).or_default().get_mut() += 1;
+        let count = self.gained.entry(digest(scalar)).or_default();
+        *count.get_mut() += 1;
     }
 
+    /// Adds the scalars of a row that its `earlier` value did not have in the same field.
     fn add_value(&mut self, value: &[u8], earlier: Option<&[u8]>) {
         let Some(value) = parse(value) else { return };
         let earlier = earlier.and_then(parse).unwrap_or_default();
-        let gained = scalars(&value, "");
-        let gained =
-            gained.iter().filter(|(pointer, scalar)| earlier.pointer(pointer) != Some(scalar));
-        gained.for_each(|(_, scalar)| self.add(scalar));
+        for scalar in scalars(&value, "") {
+            if earlier.pointer(&scalar.pointer) != Some(scalar.value) {
+                self.add(scalar.value);
+            }
+        }
     }
 
-    /// The types of a key are not known here. So this adds each string and integer that its bytes may stand for.
+    /// The types of a key are not known here. So this adds every string and integer that its bytes may stand for.
     fn add_key(&mut self, key: &[u8]) {
         let mut rest = key;
-        while let Some(end) = rest.windows(2).position(|pair| pair == [0, 1]) {
-            let starts = KEY_FIELD_BYTES.iter().filter_map(|skipped| rest.get(*skipped..end));
-            self.add_strings(starts);
-            rest = &rest[end + 2..];
+        while let Some(end) = rest.windows(2).position(|window| window == STRING_END) {
+            self.add_possible_strings(&rest[..end]);
+            rest = &rest[end + STRING_END.len()..];
         }
-        // A number in front of a string may contain the two bytes that end a string.
-        let last = key.strip_suffix(&[0, 1]).unwrap_or_default();
-        self.add_strings(KEY_FIELD_BYTES.iter().filter_map(|skipped| last.get(*skipped..)));
-        let long = [key.first_chunk(), key.last_chunk()].into_iter().flatten();
-        let short = [key.first_chunk(), key.last_chunk()].into_iter().flatten();
-        let long = long.map(|bytes| u64::from_be_bytes(*bytes));
-        let short = short.map(|bytes| u32::from_be_bytes(*bytes).into());
-        let integers: BTreeSet<u64> = long.chain(short).collect();
-        integers.into_iter().for_each(|integer| self.add(&integer.into()));
+        // A number in front of a string may itself contain `STRING_END`, so also try the key as a whole.
+        self.add_possible_strings(key.strip_suffix(&STRING_END).unwrap_or_default());
+        for integer in possible_integers(key) {
+            self.add(&integer.into());
+        }
     }
 
-    fn add_strings<'k>(&mut self, candidates: impl Iterator<Item = &'k [u8]>) {
-        let strings = candidates.filter_map(|bytes| str::from_utf8(bytes).ok());
-        strings.for_each(|string| self.add(&string.into()));
+    /// `bytes` is a string, which may be preceded by a field of fixed length.
+    fn add_possible_strings(&mut self, bytes: &[u8]) {
+        for skipped in KEY_FIELD_BYTES {
+            if let Some(rest) = bytes.get(skipped..)
+                && let Ok(string) = str::from_utf8(rest)
+            {
+                self.add(&string.into());
+            }
+        }
     }
+}
+
+/// Returns the integers of 64 and 32 bits with which a key may begin or end.
+fn possible_integers(key: &[u8]) -> BTreeSet<u64> {
+    let mut integers = BTreeSet::new();
+    for bytes in [key.first_chunk::<8>(), key.last_chunk::<8>()].into_iter().flatten() {
+        integers.insert(u64::from_be_bytes(*bytes));
+    }
+    for bytes in [key.first_chunk::<4>(), key.last_chunk::<4>()].into_iter().flatten() {
+        integers.insert(u64::from(u32::from_be_bytes(*bytes)));
+    }
+    integers
 }
 
 fn digest(scalar: &Value) -> u64 {

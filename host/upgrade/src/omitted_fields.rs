@@ -1,191 +1,243 @@
-//! Finds a changed default of a field that rows leave out, as with serde's `skip_serializing_if`.
+//! Finds a changed default of a field that rows leave out, as serde's `skip_serializing_if` does.
 //!
-//! Both modules may write the same bytes for such a row, and no module can tell its default. So this tries values in
-//! the field. The value that the active module leaves out again is its default. The new module must then read the row
-//! with this value as it reads the row without it.
+//! Both modules may write the same bytes for such a row although they assume different values, and a module cannot be
+//! asked for a default. So this file finds defaults by experiment. It inserts candidate values into the field, and lets
+//! a module rewrite the row. The candidate that the module leaves out again is its default. The old module's default
+//! must also be the new module's.
 
 use std::collections::BTreeMap;
 
 use quorate_core::state::Fault;
 use serde_json::{Value, json};
 
-use crate::change::{Cause, Finding};
-use crate::description::{Collection, Member, Type};
-use crate::json::{member_pointer, parse, to_row, version_of};
-use crate::values::{ValueComparison, shown};
-use crate::version::Version;
+use crate::change::{Cause, DataPath, Finding};
+use crate::description::{Member, Type, is_number};
+use crate::json::{member_pointer, parse, shown, to_row, version_of};
+use crate::values::ValueComparison;
+use crate::version::Side;
 
-/// Integers up to this one are tried, and some larger round ones.
+/// The candidates for a number are the integers from -1 up to this one, and those in the two lists below.
 const INTEGERS_MAX: i64 = 1024;
 const ROUND_INTEGERS: [i64; 9] =
     [2048, 3600, 4096, 5000, 10_000, 60_000, 86_400, 100_000, 1_000_000];
-
-/// A module, and one of its collections.
-pub(crate) type Side<'a> = (&'a Version<'a>, &'a Collection);
+const FRACTIONS: [f64; 4] = [0.1, 0.25, 0.5, 1.5];
+/// Bytes of rows in one call of a module. The size of its response is limited, and a row may be large.
+const CALL_BYTES: usize = 1 << 20;
 
 pub(crate) struct OmittedFields<'a> {
     old: Side<'a>,
     new: Side<'a>,
-    /// The required fields of the old type that no row has left out so far, by the place of their object.
-    untried: BTreeMap<String, Vec<&'a Member>>,
-    /// Places whose default could not be found.
-    pub(crate) unknown: Vec<String>,
+    /// The required fields of the old type that no row has left out so far, by the path of their struct.
+    untried: BTreeMap<DataPath, Vec<&'a Member>>,
+    /// Fields whose default could not be found.
+    pub(crate) unknown: Vec<DataPath>,
 }
 
-/// A field that a row lacks.
+/// A field that a row leaves out.
 struct Omission<'a> {
-    place: String,
-    /// The JSON pointer to its object.
-    object: String,
+    path: DataPath,
+    /// The JSON pointer to the object that lacks the field.
+    object_pointer: String,
     name: &'a str,
     field_type: &'a Type,
 }
 
+/// A row that leaves out a field.
+struct SampleRow<'r> {
+    /// `by_old`, parsed.
+    json: &'r Value,
+    /// The row as the old module rewrites it.
+    by_old: &'r [u8],
+    /// The row as the new module rewrites it, without an upgrade.
+    by_new: &'r [u8],
+}
+
+/// The candidates that each module leaves out.
+struct Defaults {
+    old: Vec<Value>,
+    new: Vec<Value>,
+}
+
 impl<'a> OmittedFields<'a> {
     pub(crate) fn new(old: Side<'a>, new: Side<'a>) -> Self {
-        let mut untried = BTreeMap::<_, Vec<_>>::new();
-        // The library for TypeScript writes all required fields.
-        if old.0.description.language == "rust" && old.1.codec == "json" {
-            old.1.value.walk(&new.1.name, &mut |place, part| {
-                if let Type::Fields(fields) = part {
-                    let required = fields.iter().filter(|(_, of)| !matches!(of, Type::Optional(_)));
-                    untried.entry(place.to_owned()).or_default().extend(required);
-                }
+        let mut untried: BTreeMap<DataPath, Vec<&'a Member>> = BTreeMap::new();
+        // Only Rust leaves out required fields. The library for TypeScript writes all of them.
+        if old.module.description.language == "rust" && old.collection.is_json() {
+            old.collection.value.walk(&new.collection.name, &mut |path, part| {
+                let Type::Fields(fields) = part else { return };
+                let required =
+                    fields.iter().filter(|field| !matches!(field.value_type, Type::Optional(_)));
+                untried.entry(path.to_owned()).or_default().extend(required);
             });
         }
         Self { old, new, untried, unknown: Vec::new() }
     }
 
-    /// `was` is a row as the active module writes it. Each place is tried with only one row.
+    /// Compares the defaults of the fields that a row leaves out. `by_old` is the row as the old module rewrites it.
+    /// Each field is tried with only one row.
     pub(crate) fn compare(
         &mut self,
         values: &ValueComparison<'_>,
-        was: &[u8],
+        by_old: &[u8],
     ) -> Result<Vec<Finding>, Fault> {
         if self.untried.is_empty() {
             return Ok(Vec::new());
         }
-        let Some(row) = parse(was) else { return Ok(Vec::new()) };
+        let Some(json) = parse(by_old) else { return Ok(Vec::new()) };
+        let Side { module, collection } = self.new;
         let mut omissions = Vec::new();
-        self.take_omissions(values, &row, &self.new.1.name, "", &mut omissions);
+        self.take_omissions(values, &json, &collection.name, "", &mut omissions);
+        if omissions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rewritten =
+            module.rewrite_in_own_version(collection, [by_old].into_iter())?.unwrap_or_default();
+        let Some(by_new) = rewritten.get(0) else { return Ok(Vec::new()) };
+        let row = SampleRow { json: &json, by_old, by_new };
         let mut found = Vec::new();
-        for omission in omissions.iter().filter(|omission| values.is_known(&omission.place)) {
-            let is = self.new.0.rewrite_in_own_version(self.new.1, [was].into_iter())?;
-            let Some(is) = is.and_then(|mut rows| rows.pop()?) else { break };
-            found.extend(
-                self.try_values(omission, &row, was, &is)?.map(|cause| cause.at(&omission.place)),
-            );
+        for omission in &omissions {
+            if let Some(cause) = self.compare_defaults(omission, &row)? {
+                found.push(cause.at(&omission.path));
+            }
         }
         Ok(found)
     }
 
+    /// Walks `value`, and moves the fields that it leaves out from `untried` to `omissions`. Skips the fields that the
+    /// new type lacks. `path` and the JSON pointer `pointer` both lead to `value`.
     fn take_omissions(
         &mut self,
         values: &ValueComparison<'_>,
         value: &Value,
-        place: &str,
+        path: &str,
         pointer: &str,
         omissions: &mut Vec<Omission<'a>>,
     ) {
-        for (at, item) in value.as_array().into_iter().flatten().enumerate() {
-            self.take_omissions(values, item, place, &format!("{pointer}/{at}"), omissions);
+        for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+            self.take_omissions(values, item, path, &format!("{pointer}/{index}"), omissions);
         }
         let Some(fields) = value.as_object() else { return };
-        let is_absent =
-            |(names, _): &mut &Member| !names.iter().any(|name| fields.contains_key(name));
-        let untried = self.untried.get_mut(place).into_iter();
-        for (names, field_type) in untried.flat_map(|members| members.extract_if(.., is_absent)) {
-            let known = names.iter().find(|name| values.is_known(&format!("{place}.{name}")));
-            omissions.extend(known.map(|name| Omission {
-                place: format!("{place}.{name}"),
-                object: pointer.to_owned(),
-                name,
-                field_type,
-            }));
+        if let Some(untried) = self.untried.get_mut(path) {
+            let is_absent =
+                |member: &mut &Member| !member.names.iter().any(|name| fields.contains_key(name));
+            for member in untried.extract_if(.., is_absent) {
+                let mut names = member.names.iter();
+                let shared_name =
+                    names.find(|name| values.is_in_new_type(&format!("{path}.{name}")));
+                let Some(name) = shared_name else { continue };
+                omissions.push(Omission {
+                    path: format!("{path}.{name}"),
+                    object_pointer: pointer.to_owned(),
+                    name,
+                    field_type: &member.value_type,
+                });
+            }
         }
-        for (name, field) in
-            fields.iter().filter(|(_, field)| field.is_array() || field.is_object())
-        {
-            let inside = values.inside(place, name);
-            self.take_omissions(values, field, &inside, &member_pointer(pointer, name), omissions);
+        for (name, field) in fields {
+            if field.is_array() || field.is_object() {
+                let field_path = values.member_path(path, name);
+                let field_pointer = member_pointer(pointer, name);
+                self.take_omissions(values, field, &field_path, &field_pointer, omissions);
+            }
         }
     }
 
-    fn try_values(
+    /// Returns how the default of a field has changed, or `None` if no change was found.
+    fn compare_defaults(
         &mut self,
         omission: &Omission<'_>,
-        row: &Value,
-        was: &[u8],
-        is: &[u8],
+        row: &SampleRow<'_>,
     ) -> Result<Option<Cause>, Fault> {
-        let candidates = candidates(omission.field_type);
-        let with_value = |candidate: &Value| {
-            let mut row = row.clone();
-            if let Some(object) = row.pointer_mut(&omission.object) {
-                object[omission.name] = candidate.clone();
+        // A message uses these words for a default that is not among the candidates.
+        const UNKNOWN_OLD: &str = "the default";
+        const UNKNOWN_NEW: &str = "another value";
+        let defaults = self.find_defaults(omission, row)?;
+        let cause = match (defaults.old.as_slice(), defaults.new.as_slice()) {
+            ([old], new) if !new.contains(old) => {
+                let new = new.first().map_or_else(|| UNKNOWN_NEW.to_owned(), shown);
+                Cause::Value { old: shown(old), new }
             }
-            to_row(version_of(was), &row)
-        };
-        let mut old_defaults = Vec::new();
-        let mut new_defaults = Vec::new();
-        // The response to a call is limited, and a row may be large.
-        for candidates in candidates.chunks(((1 << 20) / (was.len() + 1)).max(1)) {
-            let rows: Vec<_> = candidates.iter().map(with_value).collect();
-            for (side, plain, defaults) in
-                [(self.old, was, &mut old_defaults), (self.new, is, &mut new_defaults)]
-            {
-                let rewritten =
-                    side.0.rewrite_in_own_version(side.1, rows.iter().map(Vec::as_slice))?;
-                let results = candidates.iter().zip(rewritten.into_iter().flatten());
-                let left_out = results.filter(|(_, result)| result.as_deref() == Some(plain));
-                defaults.extend(left_out.map(|(candidate, _)| candidate));
-            }
-        }
-        let text = |default: &Value| shown(default);
-        let other = || "another value".to_owned();
-        Ok(match (&old_defaults[..], &new_defaults[..]) {
-            ([was], new) if !new.contains(was) => Some(Cause::Value {
-                was: text(was),
-                is: new.first().map_or_else(other, |is| text(is)),
-            }),
-            ([], [is]) => Some(Cause::Value { was: "the default".to_owned(), is: text(is) }),
-            ([], []) if self.has_explicit_change(was, is, omission)? => {
-                Some(Cause::Value { was: "the default".to_owned(), is: other() })
+            ([], [new]) => Cause::Value { old: UNKNOWN_OLD.to_owned(), new: shown(new) },
+            ([], []) if self.new_module_writes_other_value(omission, row)? => {
+                Cause::Value { old: UNKNOWN_OLD.to_owned(), new: UNKNOWN_NEW.to_owned() }
             }
             ([], []) if matches!(omission.field_type, Type::Scalar(name) if name != "any") => {
-                self.unknown.push(omission.place.clone());
-                None
+                self.unknown.push(omission.path.clone());
+                return Ok(None);
             }
-            _ => None,
-        })
+            _ => return Ok(None),
+        };
+        Ok(Some(cause))
     }
 
-    /// Returns true if the new module writes the field, with a value that the active one does not leave out.
-    fn has_explicit_change(
+    /// Inserts each candidate into the row, and returns those that each module leaves out again.
+    fn find_defaults(
         &self,
-        was: &[u8],
-        is: &[u8],
         omission: &Omission<'_>,
+        row: &SampleRow<'_>,
+    ) -> Result<Defaults, Fault> {
+        let with_candidate = |candidate: &Value| {
+            let mut json = row.json.clone();
+            if let Some(object) = json.pointer_mut(&omission.object_pointer) {
+                object[omission.name] = candidate.clone();
+            }
+            to_row(version_of(row.by_old), &json)
+        };
+        let rows_per_call = (CALL_BYTES / (row.by_old.len() + 1)).max(1);
+        let mut defaults = Defaults { old: Vec::new(), new: Vec::new() };
+        for batch in candidates(omission.field_type).chunks(rows_per_call) {
+            let rows: Vec<Vec<u8>> = batch.iter().map(with_candidate).collect();
+            defaults.old.extend(left_out(self.old, batch, &rows, row.by_old)?);
+            defaults.new.extend(left_out(self.new, batch, &rows, row.by_new)?);
+        }
+        Ok(defaults)
+    }
+
+    /// Returns true if the new module writes the field, with a value that the old module does not leave out.
+    fn new_module_writes_other_value(
+        &self,
+        omission: &Omission<'_>,
+        row: &SampleRow<'_>,
     ) -> Result<bool, Fault> {
-        let pointer = member_pointer(&omission.object, omission.name);
-        let has_field = |row: &[u8]| parse(row).is_some_and(|row| row.pointer(&pointer).is_some());
-        let back = self.old.0.rewrite_one(self.old.1, is)?;
-        Ok(back.is_some_and(|back| back != was && has_field(&back)))
+        let Some(round_trip) = self.old.rewrite_one(row.by_new)? else { return Ok(false) };
+        let pointer = member_pointer(&omission.object_pointer, omission.name);
+        let has_field = parse(&round_trip).is_some_and(|json| json.pointer(&pointer).is_some());
+        Ok(has_field && round_trip != row.by_old)
     }
 }
 
-fn candidates(of: &Type) -> Vec<Value> {
-    match of {
+/// Returns the candidates that a module leaves out. `rows` has a row with each candidate, and `without_field` is what
+/// the module writes if it leaves the field out.
+fn left_out(
+    side: Side<'_>,
+    candidates: &[Value],
+    rows: &[Vec<u8>],
+    without_field: &[u8],
+) -> Result<Vec<Value>, Fault> {
+    let rows = rows.iter().map(Vec::as_slice);
+    let rewritten = side.module.rewrite_in_own_version(side.collection, rows)?.unwrap_or_default();
+    let mut defaults = Vec::new();
+    for (index, candidate) in candidates.iter().enumerate() {
+        if rewritten.get(index) == Some(without_field) {
+            defaults.push(candidate.clone());
+        }
+    }
+    Ok(defaults)
+}
+
+/// Returns the likely defaults of a type.
+fn candidates(field_type: &Type) -> Vec<Value> {
+    match field_type {
         Type::Variants(variants) => {
-            let plain = variants.iter().filter(|(_, content)| content.is("null"));
-            plain.filter_map(|(names, _)| Some(json!(names.first()?))).collect()
+            let without_content = variants.iter().filter(|variant| variant.value_type.is("null"));
+            without_content.filter_map(Member::name_as_json).collect()
         }
         Type::List(_) => vec![json!([])],
         Type::Map(..) | Type::Fields(_) => vec![json!({})],
         Type::Scalar(name) if name == "bool" => vec![json!(false), json!(true)],
-        Type::Scalar(name) if matches!(name.as_bytes(), [b'u' | b'i' | b'f', b'0'..=b'9', ..]) => {
+        Type::Scalar(name) if is_number(name) => {
             let integers = (-1..=INTEGERS_MAX).chain(ROUND_INTEGERS).map(Value::from);
-            integers.chain([0.1, 0.25, 0.5, 1.5].map(Value::from)).collect()
+            integers.chain(FRACTIONS.map(Value::from)).collect()
         }
         _ => vec![json!(""), json!(0)],
     }

@@ -1,40 +1,72 @@
-//! Lets the modules read the rows of a collection, and finds the values that would be lost or changed.
+//! The second step of the check: lets both modules rewrite the rows of one collection, and finds the values that
+//! would be lost or changed.
+//!
+//! A module rewrites a row by decoding it and encoding it again. The result shows what the module has understood. It
+//! also has a *row version*, which rises when the module upgrades the row. The two results for a row decide what is
+//! checked next:
+//!
+//! | the new module's result has | meaning | check |
+//! |---|---|---|
+//! | the same version and the same bytes | nothing changes | only the defaults of omitted fields |
+//! | the same version, but different bytes | the type has changed | every value must survive |
+//! | a higher version | the new module upgrades the row | the upgrade must forget no field |
+//! | a lower version | a rollback of an upgrade | the old module must get its own row back from the result |
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_core::state::{Fault, Value as StoredValue};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::Pair;
-use crate::change::{Cause, Finding};
-use crate::description::{Collection, Type};
+use crate::change::{Cause, DataPath, Finding};
+use crate::description::Collection;
 use crate::entries::{self, Entry};
-use crate::json::{member_pointer, parse, to_row, version_of};
+use crate::json::{parse, version_of};
 use crate::moved_values::MovedValues;
 use crate::omitted_fields::OmittedFields;
-use crate::unused_fields::{FieldUse, UnusedFields, UpgradedRow};
-use crate::values::{ValueComparison, is_empty};
-use crate::version::Version;
+use crate::pair::Pair;
+use crate::undescribed::FieldProbe;
+use crate::unused_fields::{UnusedFields, UpgradedRow};
+use crate::values::ValueComparison;
+use crate::version::{Rewritten, Side};
 
-/// Number of changed places after which the search ends.
-const PLACES_MAX: usize = 100;
+/// The search ends once it has findings for this many paths.
+const FINDINGS_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct RowFindings {
     pub(crate) found: Vec<Finding>,
     /// False if rows were left out.
     pub(crate) is_finished: bool,
-    /// Places of fields that rows leave out, and whose default is not known.
-    pub(crate) unknown_defaults: Vec<String>,
+    /// Fields that rows leave out, and whose default could not be found.
+    pub(crate) unknown_defaults: Vec<DataPath>,
 }
 
-/// The key of a row, its stored value, and this value as the active and the new module would write it.
-type ComparedRow<'r> = (&'r Vec<u8>, &'r StoredValue, &'r [u8], &'r [u8]);
+/// A row in three forms.
+#[derive(Clone, Copy)]
+struct Row<'r> {
+    key: &'r [u8],
+    /// The value in the state after the activation.
+    stored: &'r [u8],
+    /// The value as the old module rewrites it. The same as `stored` if a migration has changed the row.
+    by_old: &'r [u8],
+    /// The value as the new module rewrites it.
+    by_new: &'r [u8],
+}
 
+/// The rows of a batch that need further checks, sorted as in the table above. Calls of a module are expensive, so
+/// each group is checked as a whole.
+#[derive(Default)]
+struct RowGroups<'r> {
+    differing: Vec<Row<'r>>,
+    upgraded: Vec<Row<'r>>,
+    downgraded: Vec<Row<'r>>,
+}
+
+/// Compares the rows of one collection.
 pub(crate) struct RowComparison<'a> {
     pair: &'a Pair<'a>,
-    /// `None` unless the active module describes the same kind of collection.
+    /// `None` unless the old module has a collection of the same kind, with the same codec.
     old: Option<&'a Collection>,
     new: &'a Collection,
     values: ValueComparison<'a>,
@@ -42,9 +74,10 @@ pub(crate) struct RowComparison<'a> {
     may_have_undefined: bool,
     omitted: Option<OmittedFields<'a>>,
     unused: UnusedFields<'a>,
-    /// Is collected when the first field seems to be forgotten.
+    /// Expensive, and so collected only when a migration first seems to have forgotten a field.
     moved: Option<MovedValues>,
-    found: BTreeMap<String, Finding>,
+    /// The first finding for each path.
+    found: BTreeMap<DataPath, Finding>,
 }
 
 impl<'a> RowComparison<'a> {
@@ -53,324 +86,343 @@ impl<'a> RowComparison<'a> {
         old: Option<&'a Collection>,
         new: &'a Collection,
     ) -> Self {
-        let is_alike = |old: &&Collection| old.kind == new.kind && old.codec == new.codec;
-        let old = old.filter(|old| !pair.new.is_described || is_alike(old));
-        let values = ValueComparison::new(&new.name, old.unwrap_or(new).type_for(new), &new.value);
+        // The kind and codec of an undescribed module are unknown, and are assumed to be the same.
+        let old = old.filter(|old| {
+            !pair.new.is_described || (old.kind == new.kind && old.codec == new.codec)
+        });
+        let writer = old.unwrap_or(new);
+        let values = ValueComparison::new(&new.name, writer.type_for(new), &new.value);
         let may_have_undefined = !pair.old.is_described
             && pair.new.description.language == "typescript"
             && values.has_optional_fields();
-        let omitted = old.map(|old| OmittedFields::new((pair.old, old), (pair.new, new)));
-        let unused = UnusedFields::new((pair.new, new), new.type_for(old.unwrap_or(new)));
+        let new_side = Side { module: pair.new, collection: new };
+        let old_side = old.map(|collection| Side { module: pair.old, collection });
         Self {
             pair,
             old,
             new,
             values,
             may_have_undefined,
-            omitted,
-            unused,
+            omitted: old_side.map(|old_side| OmittedFields::new(old_side, new_side)),
+            unused: UnusedFields::new(new_side, new.type_for(writer)),
             moved: None,
             found: BTreeMap::new(),
         }
     }
 
+    /// Goes through the rows in batches, until the caller stops it or there are enough findings.
     pub(crate) fn run(mut self) -> Result<RowFindings, Fault> {
         let upgrade = self.pair.upgrade;
-        let prefix = self.described().1.rows_prefix();
-        let mut unprobed = BTreeSet::new();
-        if let Some(old) = self.old.filter(|_| !self.pair.new.is_described) {
-            old.value.walk(&old.name, &mut |place, part| {
-                if let Type::Fields(fields) = part {
-                    let typed = fields.iter().filter(|(_, inner)| !takes_anything(inner));
-                    let names = typed.flat_map(|(names, _)| names);
-                    unprobed.extend(names.map(|name| format!("{place}.{name}")));
-                }
-            });
+        let state = upgrade.changed.unwrap_or(upgrade.after);
+        let prefix = self.described_side().collection.rows_prefix();
+        // An undescribed module cannot rewrite rows, so its fields are probed instead.
+        let mut probe = None;
+        if !self.pair.new.is_described {
+            probe = Some(FieldProbe::new(self.pair.new, &self.new.name, self.old));
         }
-        let source = upgrade.changed.unwrap_or(upgrade.after);
-        let mut rows = entries::batch(source, &prefix, &[])?;
+        let mut rows = entries::batch(state, &prefix, &[])?;
         while !rows.is_empty() {
-            if self.pair.new.is_described {
-                self.compare(&rows)?;
-            } else if unprobed.is_empty() {
-                rows.clear();
-                break;
-            } else {
-                rows.iter().try_for_each(|row| self.probe(row, &mut unprobed))?;
+            match &mut probe {
+                None => self.compare_batch(&rows)?,
+                Some(probe) if probe.is_finished() => {
+                    // The remaining rows cannot show anything new.
+                    rows.clear();
+                    break;
+                }
+                Some(probe) => self.probe_batch(probe, &rows)?,
             }
             let goes_on = (upgrade.goes_on)(rows.len());
-            rows = entries::batch(source, &prefix, &rows)?;
-            if !goes_on || self.found.len() >= PLACES_MAX {
+            rows = entries::batch(state, &prefix, &rows)?;
+            if !goes_on || self.has_enough_findings() {
                 break;
             }
         }
+        let is_finished = rows.is_empty() && !self.has_enough_findings();
         Ok(RowFindings {
-            is_finished: rows.is_empty() && self.found.len() < PLACES_MAX,
             found: self.found.into_values().collect(),
+            is_finished,
             unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
         })
     }
 
-    /// Compares what both modules would write for these rows.
-    fn compare(&mut self, rows: &[Entry]) -> Result<(), Fault> {
-        let Pair { upgrade, old, new, migrates_up, .. } = self.pair;
-        let stored = || rows.iter().map(|(_, value)| &**value);
-        let Some(is) = new.rewrite(self.new, stored())? else {
-            return self.add(Cause::Uncompared.at(&self.new.name), &rows[0].0);
+    fn probe_batch(&mut self, probe: &mut FieldProbe<'_>, rows: &[Entry]) -> Result<(), Fault> {
+        for (key, stored) in rows {
+            let found = probe.probe_row(&self.values, key, stored)?;
+            self.add_all(found, key)?;
+        }
+        Ok(())
+    }
+
+    fn compare_batch(&mut self, rows: &[Entry]) -> Result<(), Fault> {
+        let stored_values = rows.iter().map(|(_, value)| &**value);
+        let Some(rewritten_by_new) = self.pair.new.rewrite(self.new, stored_values)? else {
+            let (first_key, _) = &rows[0];
+            return self.add(Cause::Uncompared.at(&self.new.name), first_key);
         };
-        let earlier: Vec<_> = rows.iter().map(|row| self.earlier(row)).collect::<Result<_, _>>()?;
-        let earlier = || earlier.iter().map(|value| &**value);
-        let was = self.old.map(|it| old.rewrite(it, earlier())).transpose()?.flatten();
-        let mut differing = Vec::new();
-        let mut upgraded = Vec::new();
-        let mut behind = Vec::new();
-        for (at, (((key, stored), earlier), is)) in rows.iter().zip(earlier()).zip(&is).enumerate()
-        {
-            let mut was = was.as_ref().and_then(|was| was[at].as_deref()).unwrap_or(earlier);
-            if earlier != &**stored {
-                // The way back is expected to drop what the later version has added.
-                if *migrates_up {
-                    self.compare_migrated(key, was, stored)?;
+        let originals: Vec<StoredValue> =
+            rows.iter().map(|row| self.value_before_migration(row)).collect::<Result<_, _>>()?;
+        let rewritten_by_old = self.rewrite_by_old(originals.iter().map(|value| &**value))?;
+
+        let mut groups = RowGroups::default();
+        for (index, (key, stored)) in rows.iter().enumerate() {
+            let stored: &[u8] = stored;
+            let original: &[u8] = &originals[index];
+            let mut by_old = rewritten_by_old.get(index).unwrap_or(original);
+            let is_migrated = original != stored;
+            if is_migrated {
+                // A migration down is expected to drop what the later version has added.
+                if self.pair.migrates_up {
+                    self.check_migration(key, by_old, stored)?;
                 }
-                was = stored;
+                by_old = stored;
             }
-            if self.may_have_undefined && !(upgrade.is_written)(key) {
-                let found = parse(stored).map(|it| self.values.undefined(&it, &self.new.name));
-                found.into_iter().flatten().try_for_each(|finding| self.add(finding, key))?;
-            }
-            let is_json = self.new.codec == "json";
-            let Some(is) = is.as_deref().filter(|is| is_json || *is == was) else {
-                self.add(Cause::Bytes.at(&self.new.name), key)?;
-                continue;
-            };
-            match version_of(is).cmp(&version_of(was)) {
-                Ordering::Greater => {
-                    if earlier == &**stored {
-                        self.compare_omitted(key, was)?;
-                    }
-                    upgraded.push((key, stored, was, is));
+            self.check_undefined(key, stored)?;
+            match rewritten_by_new.get(index) {
+                // Only JSON can be compared field by field. With any other codec, the bytes must be equal.
+                Some(by_new) if self.new.is_json() || by_new == by_old => {
+                    self.sort_row(Row { key, stored, by_old, by_new }, is_migrated, &mut groups)?;
                 }
-                // A rollback meets a row that the withdrawn upgrade has never converted.
-                Ordering::Less if is == &**stored => {}
-                Ordering::Less => behind.push((key, stored, was, is)),
-                Ordering::Equal => {
-                    if earlier == &**stored {
-                        self.compare_omitted(key, was)?;
-                    }
-                    if is != was {
-                        differing.push((key, stored, was, is));
-                    }
-                }
+                _ => self.add(Cause::Bytes.at(&self.new.name), key)?,
             }
         }
-        self.compare_upgraded(&upgraded)?;
-        self.compare_old_type(&upgraded)?;
-        self.compare_behind(&behind)?;
-        self.compare_differing(&differing)
+
+        self.check_upgrade_input(&groups.upgraded)?;
+        self.check_upgrade_output(&groups.upgraded)?;
+        self.check_declared_old_type(&groups.upgraded)?;
+        self.check_downgraded(&groups.downgraded)?;
+        self.check_differing(&groups.differing)
+    }
+
+    /// Puts a row into its group, if it needs one, and checks the fields that it omits.
+    fn sort_row<'r>(
+        &mut self,
+        row: Row<'r>,
+        is_migrated: bool,
+        groups: &mut RowGroups<'r>,
+    ) -> Result<(), Fault> {
+        let version_change = version_of(row.by_new).cmp(&version_of(row.by_old));
+        if version_change.is_ge() && !is_migrated {
+            self.check_omitted_fields(row)?;
+        }
+        match version_change {
+            Ordering::Equal if row.by_new == row.by_old => {}
+            Ordering::Equal => groups.differing.push(row),
+            Ordering::Greater => groups.upgraded.push(row),
+            // The rollback meets a row that the withdrawn upgrade has never converted.
+            Ordering::Less if row.by_new == row.stored => {}
+            Ordering::Less => groups.downgraded.push(row),
+        }
+        Ok(())
     }
 
     /// Finds the values that a migration has carried neither into the row nor into another collection.
-    fn compare_migrated(&mut self, key: &[u8], was: &[u8], stored: &[u8]) -> Result<(), Fault> {
-        let version = self.new.version();
-        if version_of(stored) < version_of(was) && version_of(stored) < version {
-            self.add(Cause::LateUpgrade(version).at(&self.new.name), key)?;
+    fn check_migration(&mut self, key: &[u8], before: &[u8], after: &[u8]) -> Result<(), Fault> {
+        // If the migration has lowered the row's version, the upgrade would convert the row a second time.
+        let newest_version = self.new.version();
+        if version_of(after) < version_of(before) && version_of(after) < newest_version {
+            self.add(Cause::LateUpgrade(newest_version).at(&self.new.name), key)?;
         }
-        let Some((was, stored)) = parse(was).zip(parse(stored)) else { return Ok(()) };
-        loop {
-            let is_excused = |place: &str, value: &Value| {
-                self.pair.is_dropped(&Cause::Forgotten.at(place))
-                    || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
-            };
-            let found = self.values.forgotten(&was, &stored, &self.new.name, &is_excused);
-            if found.is_empty() || self.moved.is_some() {
-                return found.into_iter().try_for_each(|finding| self.add(finding, key));
-            }
+        let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
+        let mut found = self.forgotten_by_migration(&before, &after);
+        if !found.is_empty() && self.moved.is_none() {
             self.moved = Some(MovedValues::collect(self.pair, self.new)?);
+            found = self.forgotten_by_migration(&before, &after);
         }
+        self.add_all(found, key)
     }
 
-    fn compare_omitted(&mut self, key: &[u8], was: &[u8]) -> Result<(), Fault> {
-        let Some(omitted) = &mut self.omitted else { return Ok(()) };
-        let found = omitted.compare(&self.values, was)?;
-        found.into_iter().try_for_each(|finding| self.add(finding, key))
+    fn forgotten_by_migration(&self, before: &Value, after: &Value) -> Vec<Finding> {
+        let is_excused = |path: &str, value: &Value| {
+            self.pair.is_dropped(&Cause::Forgotten.at(path))
+                || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
+        };
+        self.values.forgotten(before, after, &self.new.name, &is_excused)
     }
 
-    /// Finds the values that the new module's upgrades lose, or read in another way than the active module.
-    fn compare_upgraded(&mut self, rows: &[ComparedRow<'_>]) -> Result<(), Fault> {
-        let name = &self.new.name;
-        // The upgrade must get the same row, whether or not the active module has stored it again.
-        let rewritten: Vec<_> =
-            rows.iter().filter(|(_, stored, was, _)| &stored[..] != *was).collect();
-        if !rewritten.is_empty() {
-            let expected =
-                self.pair.new.rewrite(self.new, rewritten.iter().map(|(.., was, _)| *was))?;
-            for (at, (key, .., is)) in rewritten.into_iter().enumerate() {
-                let expected = expected.as_ref().and_then(|expected| expected[at].as_deref());
-                self.compare_values(key, expected, Some(is))?;
-            }
-        }
-        for (key, _, stored_was, stored_is) in rows {
-            let Some((was, is)) = parse(stored_was).zip(parse(stored_is)) else { continue };
-            let row =
-                UpgradedRow { old_version: version_of(stored_was), was: &was, is: &is, stored_is };
-            let ignored = self.unused.find(&self.values, &row)?;
-            let is_excused = |place: &str, _: &Value| {
-                self.pair.is_dropped(&Cause::Forgotten.at(place))
-                    || self.unused.uses.get(place).is_some_and(|used| *used != FieldUse::Unknown)
-            };
-            let mut found = self.values.forgotten(&was, &is, name, &is_excused);
-            found.extend(ignored.iter().map(|place| Cause::Forgotten.at(place)));
-            found.into_iter().try_for_each(|finding| self.add(finding, key))?;
-        }
-        Ok(())
-    }
-
-    /// Finds the values that the declared old type of an upgrade reads as other ones.
-    fn compare_old_type(&mut self, rows: &[ComparedRow<'_>]) -> Result<(), Fault> {
-        let is_same_type = |old: &Collection| old.value.is_known_to_equal(self.new.type_for(old));
-        if rows.is_empty() || self.old.is_some_and(is_same_type) {
+    /// Finds the nulls that may have been `undefined` when they were stored.
+    fn check_undefined(&mut self, key: &[u8], stored: &[u8]) -> Result<(), Fault> {
+        if !self.may_have_undefined || (self.pair.upgrade.is_written)(key) {
             return Ok(());
         }
-        let written = rows.iter().map(|(.., was, _)| *was);
+        let Some(stored) = parse(stored) else { return Ok(()) };
+        let found = self.values.undefined(&stored, &self.new.name);
+        self.add_all(found, key)
+    }
+
+    fn check_omitted_fields(&mut self, row: Row<'_>) -> Result<(), Fault> {
+        let Some(omitted) = &mut self.omitted else { return Ok(()) };
+        let found = omitted.compare(&self.values, row.by_old)?;
+        self.add_all(found, row.key)
+    }
+
+    /// Checks that an upgrade has the same result, whether or not the old module has stored the row again.
+    fn check_upgrade_input(&mut self, upgraded: &[Row<'_>]) -> Result<(), Fault> {
+        let rows: Vec<&Row<'_>> = upgraded.iter().filter(|row| row.stored != row.by_old).collect();
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let stored_again = rows.iter().map(|row| row.by_old);
+        let expected = self.pair.new.rewrite(self.new, stored_again)?.unwrap_or_default();
+        for (index, row) in rows.iter().enumerate() {
+            self.check_same_values(row.key, expected.get(index), Some(row.by_new))?;
+        }
+        Ok(())
+    }
+
+    /// Finds the values that an upgrade loses.
+    fn check_upgrade_output(&mut self, upgraded: &[Row<'_>]) -> Result<(), Fault> {
+        for row in upgraded {
+            let (Some(old), Some(new)) = (parse(row.by_old), parse(row.by_new)) else { continue };
+            let upgraded_row = UpgradedRow {
+                old_version: version_of(row.by_old),
+                old: &old,
+                new: &new,
+                new_bytes: row.by_new,
+            };
+            let ignored_paths = self.unused.find(&self.values, &upgraded_row)?;
+            // Where the experiment has decided whether the upgrade uses a field, do not guess from the values.
+            let is_excused = |path: &str, _: &Value| {
+                self.pair.is_dropped(&Cause::Forgotten.at(path)) || self.unused.is_decided(path)
+            };
+            let mut found = self.values.forgotten(&old, &new, &self.new.name, &is_excused);
+            found.extend(ignored_paths.iter().map(|path| Cause::Forgotten.at(path)));
+            self.add_all(found, row.key)?;
+        }
+        Ok(())
+    }
+
+    /// An upgrade declares the type of the rows that it reads. Finds the values that this type reads differently
+    /// from the old module.
+    fn check_declared_old_type(&mut self, upgraded: &[Row<'_>]) -> Result<(), Fault> {
+        let is_same_type = |old: &Collection| old.value.is_known_to_equal(self.new.type_for(old));
+        if upgraded.is_empty() || self.old.is_some_and(is_same_type) {
+            return Ok(());
+        }
+        let written = upgraded.iter().map(|row| row.by_old);
         let read = self.pair.new.rewrite_in_own_version(self.new, written)?.unwrap_or_default();
         let mut differing = Vec::new();
-        for (&(key, stored, was, _), is) in rows.iter().zip(&read) {
-            differing
-                .extend(is.as_deref().filter(|is| *is != was).map(|is| (key, stored, was, is)));
+        for (index, row) in upgraded.iter().enumerate() {
+            if let Some(by_new) = read.get(index)
+                && by_new != row.by_old
+            {
+                differing.push(Row {
+                    key: row.key,
+                    stored: row.stored,
+                    by_old: row.by_old,
+                    by_new,
+                });
+            }
         }
-        self.compare_differing(&differing)
+        self.check_differing(&differing)
     }
 
-    /// Compares rows that the new module reads in an earlier version. The active one must upgrade them to its own rows.
-    fn compare_behind(&mut self, rows: &[ComparedRow<'_>]) -> Result<(), Fault> {
-        let Some(old) = self.old.filter(|_| !rows.is_empty()) else { return Ok(()) };
-        let upgraded = self.pair.old.rewrite(old, rows.iter().map(|(.., is)| *is))?;
-        for (at, (key, _, was, _)) in rows.iter().enumerate() {
-            let is = upgraded.as_ref().and_then(|upgraded| upgraded[at].as_deref());
-            self.compare_values(key, Some(was), is)?;
+    /// The new module writes these rows in an earlier version. Checks that the old module would upgrade them to
+    /// the rows that it has now.
+    fn check_downgraded(&mut self, downgraded: &[Row<'_>]) -> Result<(), Fault> {
+        if downgraded.is_empty() || self.old.is_none() {
+            return Ok(());
+        }
+        let upgraded_again = self.rewrite_by_old(downgraded.iter().map(|row| row.by_new))?;
+        for (index, row) in downgraded.iter().enumerate() {
+            self.check_same_values(row.key, Some(row.by_old), upgraded_again.get(index))?;
         }
         Ok(())
     }
 
-    /// Compares two forms of a row with the same version. `None` is a row that a module cannot read.
-    fn compare_values(
+    /// Compares two forms of a row that have the same version. `None` stands for a row that a module cannot read.
+    fn check_same_values(
         &mut self,
         key: &[u8],
-        was: Option<&[u8]>,
-        is: Option<&[u8]>,
+        expected: Option<&[u8]>,
+        actual: Option<&[u8]>,
     ) -> Result<(), Fault> {
-        let found = match was.and_then(parse).zip(is.and_then(parse)) {
-            Some((was, is)) => self.values.compare([&was, &is, &Value::Null], &self.new.name),
-            None => vec![Cause::Bytes.at(&self.new.name)],
+        let (Some(expected), Some(actual)) = (expected.and_then(parse), actual.and_then(parse))
+        else {
+            return self.add(Cause::Bytes.at(&self.new.name), key);
         };
-        found.into_iter().try_for_each(|finding| self.add(finding, key))
+        let found = self.values.compare(&expected, &actual, &Value::Null, &self.new.name);
+        self.add_all(found, key)
     }
 
-    /// Finds the values that the new module reads as other ones.
-    fn compare_differing(&mut self, differing: &[ComparedRow<'_>]) -> Result<(), Fault> {
-        let old = self.pair.old;
-        let old_collection = self.old.filter(|_| !differing.is_empty());
-        let written = || differing.iter().map(|(.., is)| *is);
-        let back = old_collection.map(|it| old.rewrite(it, written())).transpose()?.flatten();
-        for (at, (key, stored, was, is)) in differing.iter().enumerate() {
-            let back = back.as_ref().and_then(|back| parse(back[at].as_ref()?)).unwrap_or_default();
-            let is_current = version_of(stored) == version_of(was);
-            let found = match parse(was).zip(parse(is)) {
-                Some((was, is)) => {
-                    let mut found = self.values.compare([&was, &is, &back], &self.new.name);
-                    let has_old_type = old.is_described && self.old.is_some();
-                    if let Some(stored) = parse(stored)
-                        .filter(|_| has_old_type && is_current && !self.pair.is_rollback)
-                    {
-                        found.extend(self.values.leftovers([&stored, &was, &is], &self.new.name));
-                    }
-                    found
-                }
-                None => vec![Cause::Bytes.at(&self.new.name)],
+    /// Finds the values that the new module drops or reads differently, and the leftovers that it revives.
+    fn check_differing(&mut self, differing: &[Row<'_>]) -> Result<(), Fault> {
+        if differing.is_empty() {
+            return Ok(());
+        }
+        let round_trips = self.rewrite_by_old(differing.iter().map(|row| row.by_new))?;
+        let knows_old_type = self.pair.old.is_described && self.old.is_some();
+        let may_revive_leftovers = knows_old_type && !self.pair.is_rollback;
+        for (index, row) in differing.iter().enumerate() {
+            let (Some(old), Some(new)) = (parse(row.by_old), parse(row.by_new)) else {
+                self.add(Cause::Bytes.at(&self.new.name), row.key)?;
+                continue;
             };
-            found.into_iter().try_for_each(|finding| self.add(finding, key))?;
+            let round_trip = round_trips.get(index).and_then(parse).unwrap_or_default();
+            let mut found = self.values.compare(&old, &new, &round_trip, &self.new.name);
+            if may_revive_leftovers
+                && version_of(row.stored) == version_of(row.by_old)
+                && let Some(stored) = parse(row.stored)
+            {
+                found.extend(self.values.leftovers(&stored, &old, &new, &self.new.name));
+            }
+            self.add_all(found, row.key)?;
         }
         Ok(())
     }
 
-    /// Returns the value of a row before the migration. A new row has no other than its own.
-    fn earlier(&self, (key, value): &Entry) -> Result<StoredValue, Fault> {
+    /// The result has no values if the old module lacks the collection, or fails.
+    fn rewrite_by_old<'v>(
+        &self,
+        values: impl Iterator<Item = &'v [u8]>,
+    ) -> Result<Rewritten, Fault> {
+        let Some(old) = self.old else { return Ok(Rewritten::default()) };
+        Ok(self.pair.old.rewrite(old, values)?.unwrap_or_default())
+    }
+
+    /// Returns the value that a row had before the migration. For a row that the migration has added, returns its
+    /// present value.
+    fn value_before_migration(&self, (key, value): &Entry) -> Result<StoredValue, Fault> {
         let upgrade = self.pair.upgrade;
         if !(upgrade.is_written)(key) {
             return Ok(value.clone());
         }
-        let prefix = self.old.filter(|old| old.name != self.new.name).map(Collection::rows_prefix);
-        let prefix = prefix.unwrap_or_else(|| self.new.rows_prefix());
-        let key = [&prefix, &key[self.new.rows_prefix().len()..]].concat();
-        Ok(upgrade.before.get(&key)?.unwrap_or_else(|| value.clone()))
+        let mut old_key = match self.old {
+            // The migration has renamed the collection.
+            Some(old) if old.name != self.new.name => old.rows_prefix(),
+            _ => self.new.rows_prefix(),
+        };
+        old_key.extend_from_slice(self.new.row_key(key));
+        Ok(upgrade.before.get(&old_key)?.unwrap_or_else(|| value.clone()))
     }
 
-    /// Returns a version that describes the collection, if possible the new one.
-    fn described(&self) -> (&'a Version<'a>, &'a Collection) {
+    /// Returns a module that describes the collection, if possible the new one.
+    fn described_side(&self) -> Side<'a> {
         match self.old {
-            Some(old) if !self.pair.new.is_described => (self.pair.old, old),
-            _ => (self.pair.new, self.new),
+            Some(old) if !self.pair.new.is_described => {
+                Side { module: self.pair.old, collection: old }
+            }
+            _ => Side { module: self.pair.new, collection: self.new },
         }
     }
 
-    /// Finds the fields that a module without a description ignores: it accepts the row with nonsense in them.
-    fn probe(
-        &mut self,
-        (key, value): &Entry,
-        unprobed: &mut BTreeSet<String>,
-    ) -> Result<(), Fault> {
-        let Some(row) = parse(value) else { return Ok(()) };
-        let mut parts = vec![(&row, self.new.name.clone(), String::new())];
-        while let Some((part, place, pointer)) = parts.pop() {
-            if !is_empty(part) && unprobed.remove(&place) {
-                let mut spoiled = row.clone();
-                if let Some(field) = spoiled.pointer_mut(&pointer) {
-                    // No type of the field can read this.
-                    *field = if part.is_array() || part.is_object() {
-                        json!(0.5)
-                    } else {
-                        json!([[0.5]])
-                    };
-                }
-                let entry = (key.clone(), to_row(version_of(value), &spoiled).into());
-                if self.pair.new.check_entry(entry)?.is_some_and(|check| check.values > 0) {
-                    self.add(Cause::Field.at(&place), key)?;
-                    let inside = format!("{place}.");
-                    unprobed.retain(|other| !other.starts_with(&inside));
-                }
-            }
-            for (at, item) in part.as_array().into_iter().flatten().enumerate() {
-                parts.push((item, place.clone(), format!("{pointer}/{at}")));
-            }
-            for (name, field) in part.as_object().into_iter().flatten() {
-                parts.push((
-                    field,
-                    self.values.inside(&place, name),
-                    member_pointer(&pointer, name),
-                ));
-            }
-        }
-        Ok(())
+    fn has_enough_findings(&self) -> bool {
+        self.found.len() >= FINDINGS_MAX
     }
 
-    /// Keeps the first finding of each place, with the key of its row.
+    fn add_all(&mut self, findings: Vec<Finding>, key: &[u8]) -> Result<(), Fault> {
+        findings.into_iter().try_for_each(|finding| self.add(finding, key))
+    }
+
+    /// Keeps the first finding for each path, with the decoded key of its row.
     fn add(&mut self, finding: Finding, key: &[u8]) -> Result<(), Fault> {
-        let is_known = self.found.contains_key(&finding.place);
-        if is_known || self.found.len() >= PLACES_MAX || self.pair.is_dropped(&finding) {
+        let is_known = self.found.contains_key(&finding.path);
+        if is_known || self.has_enough_findings() || self.pair.is_dropped(&finding) {
             return Ok(());
         }
-        let (version, collection) = self.described();
-        let shown = version.show_key(collection, &key[collection.rows_prefix().len()..])?;
+        let Side { module, collection } = self.described_side();
+        let shown = module.show_key(collection, collection.row_key(key))?;
         let row = shown.map(|shown| shown.text);
-        self.found.insert(finding.place.clone(), Finding { row, ..finding });
+        self.found.insert(finding.path.clone(), Finding { row, ..finding });
         Ok(())
-    }
-}
-
-fn takes_anything(of: &Type) -> bool {
-    match of {
-        Type::Optional(inner) => takes_anything(inner),
-        Type::Union(variants) => variants.iter().any(takes_anything),
-        other => other.is("any"),
     }
 }

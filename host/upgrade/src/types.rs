@@ -1,54 +1,242 @@
-//! Compares two types of stored values, without looking at a value.
+//! Compares the old and the new type of a collection's values, without looking at any value.
+//!
+//! The rules depend on the codec. A binary codec stores no names, so fields and variants are matched by position.
+//! JSON stores names, so they are matched by name. Most changes of a type make JSON fail to decode, which a different
+//! check reports. This file looks for the changes that decode without an error.
 
 use crate::change::{Cause, Finding};
-use crate::description::{Member, Type};
+use crate::description::{Member, Type, is_number};
 
-/// Scalars that JSON writes alike, although they mean something else.
+/// Scalars that JSON writes like a plain number or string, although they mean something else. Each is listed with the
+/// class that it looks like.
 const LOOKALIKES: [(&str, &str); 2] = [("timestamp", "number"), ("bytes", "string")];
 
-/// Returns the parts of `old` that `new` reads with another meaning, and those that it lacks. The latter
-/// have [`Cause::Unchecked`]: they matter only if a value has them.
-pub(crate) fn compare(codec: &str, old: &Type, new: &Type, place: &str) -> Vec<Finding> {
+/// Returns the parts of `old` that `new` reads with a different meaning, and those that it lacks. The latter
+/// have [`Cause::Unchecked`]: they matter only if a row has a value there.
+pub(crate) fn compare(codec: &str, old: &Type, new: &Type, path: &str) -> Vec<Finding> {
     let mut found = Vec::new();
     match codec {
-        "json" => by_name(old, &[new], place, &mut found),
-        _ => by_position(old, new, place, &mut found),
+        "json" => by_name(old, &[new], path, &mut found),
+        _ => by_position(old, new, path, &mut found),
     }
     found
 }
 
-/// Compares types whose bytes have no names.
-fn by_position(old: &Type, new: &Type, place: &str, found: &mut Vec<Finding>) {
-    let mut members = |old: &[Member], new: &[Member]| {
-        for (at, (names, inner)) in old.iter().enumerate() {
-            let place = format!("{place}.{}", names.first().map_or("", String::as_str));
-            match new.get(at) {
-                Some((same, new)) if overlap(names, same) => by_position(inner, new, &place, found),
-                Some((other, _)) => found.push(Cause::Moved(other.join(" or ")).at(&place)),
-                None => found.push(Cause::Unchecked.at(&place)),
-            }
-        }
-    };
+/// Compares types in a binary codec, where every difference changes the meaning of the bytes.
+fn by_position(old: &Type, new: &Type, path: &str, found: &mut Vec<Finding>) {
     match (old, new) {
-        (Type::Fields(old), Type::Fields(new)) if old.len() == new.len() => members(old, new),
-        (Type::Variants(old), Type::Variants(new)) => members(old, new),
-        (Type::Optional(old), Type::Optional(new)) | (Type::List(old), Type::List(new)) => {
-            by_position(old, new, place, found);
+        (Type::Fields(old), Type::Fields(new)) if old.len() == new.len() => {
+            members_by_position(old, new, path, found);
         }
-        (Type::Map(old_key, old), Type::Map(new_key, new)) => {
-            by_position(old_key, new_key, place, found);
-            by_position(old, new, &format!("{place}.*"), found);
+        (Type::Variants(old), Type::Variants(new)) => members_by_position(old, new, path, found),
+        (Type::Optional(old), Type::Optional(new)) | (Type::List(old), Type::List(new)) => {
+            by_position(old, new, path, found);
+        }
+        (Type::Map(old_key, old_value), Type::Map(new_key, new_value)) => {
+            by_position(old_key, new_key, path, found);
+            by_position(old_value, new_value, &format!("{path}.*"), found);
         }
         (Type::Tuple(old), Type::Tuple(new)) if old.len() == new.len() => {
-            old.iter().zip(new).for_each(|(old, new)| by_position(old, new, place, found));
+            for (old_item, new_item) in old.iter().zip(new) {
+                by_position(old_item, new_item, path, found);
+            }
         }
         _ if old == new => {}
-        _ => found.push(Cause::Meaning { was: summary(old), is: summary(new) }.at(place)),
+        _ => found.push(Cause::Meaning { old: summary(old), new: summary(new) }.at(path)),
     }
 }
 
-fn summary(of: &Type) -> String {
-    match of {
+fn members_by_position(old: &[Member], new: &[Member], path: &str, found: &mut Vec<Finding>) {
+    for (index, old_member) in old.iter().enumerate() {
+        let name = old_member.names.first().map_or("", String::as_str);
+        let member_path = format!("{path}.{name}");
+        match new.get(index) {
+            Some(new_member) if old_member.shares_name_with(new_member) => {
+                by_position(&old_member.value_type, &new_member.value_type, &member_path, found);
+            }
+            Some(other) => found.push(Cause::Moved(other.names.join(" or ")).at(&member_path)),
+            None => found.push(Cause::Unchecked.at(&member_path)),
+        }
+    }
+}
+
+/// Compares types in JSON. `readers` are the types of the new module that may read a value of `old`. There are several
+/// if the new module has a union.
+fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
+    let readers: Vec<&Type> = readers.iter().flat_map(|reader| alternatives(reader)).collect();
+    if readers.iter().any(|reader| reader.is("any")) {
+        find_lookalikes_read_as_any(old, &readers, path, found);
+        return;
+    }
+    for old in alternatives(old) {
+        match old {
+            Type::Scalar(scalar) => scalar_by_name(scalar, &readers, path, found),
+            Type::List(item) => by_name(item, &item_types(&readers, None), path, found),
+            Type::Tuple(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    by_name(item, &item_types(&readers, Some(index)), path, found);
+                }
+            }
+            Type::Map(key, value) => map_by_name(key, value, &readers, path, found),
+            Type::Fields(members) | Type::Variants(members) => {
+                let mut own_readers = readers.clone();
+                own_readers.retain(|reader| !have_different_tags(old, reader));
+                members_by_name(members, &own_readers, path, found);
+            }
+            Type::Optional(_) | Type::Union(_) => {
+                unreachable!("`alternatives` has unwrapped these")
+            }
+        }
+    }
+}
+
+/// A type that takes any JSON keeps all values, but reads a timestamp as a number, and bytes as a string.
+fn find_lookalikes_read_as_any(
+    old: &Type,
+    readers: &[&Type],
+    path: &str,
+    found: &mut Vec<Finding>,
+) {
+    old.walk(path, &mut |path, part| {
+        let is_lookalike = LOOKALIKES.iter().any(|(special, _)| part.is(special));
+        if is_lookalike && !readers.contains(&part) {
+            found.push(Cause::Meaning { old: summary(part), new: "any JSON".into() }.at(path));
+        }
+    });
+}
+
+/// Reports a scalar that no reader has, if a reader would take it for its lookalike.
+fn scalar_by_name(old: &str, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
+    let reader_of_class = |class: &str| {
+        readers
+            .iter()
+            .find(|reader| matches!(reader, Type::Scalar(name) if class_of(name) == class))
+    };
+    let class = class_of(old);
+    if reader_of_class(class).is_some() {
+        return;
+    }
+    if let Some(lookalike) = lookalike_of(class)
+        && let Some(reader) = reader_of_class(lookalike)
+    {
+        found.push(Cause::Meaning { old: old.to_owned(), new: summary(reader) }.at(path));
+    }
+}
+
+fn map_by_name(key: &Type, value: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
+    let mut key_readers: Vec<&Type> = Vec::new();
+    for reader in readers {
+        if let Type::Map(reader_key, _) = reader {
+            key_readers.push(reader_key);
+        }
+    }
+    let values_path = format!("{path}.*");
+    if key_readers.is_empty() {
+        // A struct may read the map, and would drop the keys that are not its fields.
+        found.push(Cause::Unchecked.at(&values_path));
+    }
+    by_name(key, &key_readers, path, found);
+    by_name(value, &member_types(readers, None), &values_path, found);
+}
+
+fn members_by_name(members: &[Member], readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
+    // A variant without content is a string, and fails to decode if it is unknown.
+    for member in members.iter().filter(|member| !member.value_type.is("null")) {
+        for name in &member.names {
+            let member_path = format!("{path}.{name}");
+            let member_readers = member_types(readers, Some(name));
+            if member_readers.is_empty() {
+                found.push(Cause::Unchecked.at(&member_path));
+            } else {
+                by_name(&member.value_type, &member_readers, &member_path, found);
+            }
+        }
+    }
+}
+
+/// Groups the scalars that have the same meaning in JSON.
+fn class_of(scalar: &str) -> &str {
+    match scalar {
+        "uuid" | "char" => "string",
+        _ if is_number(scalar) => "number",
+        _ => scalar,
+    }
+}
+
+/// Returns the class that JSON writes like `class`, although it means something else.
+fn lookalike_of(class: &str) -> Option<&'static str> {
+    for (special, plain) in LOOKALIKES {
+        if class == special {
+            return Some(plain);
+        }
+        if class == plain {
+            return Some(special);
+        }
+    }
+    None
+}
+
+/// Unwraps options and unions, and returns the types that a value may have.
+fn alternatives(value_type: &Type) -> Vec<&Type> {
+    match value_type {
+        Type::Optional(inner) => alternatives(inner),
+        Type::Union(variants) => variants.iter().flat_map(alternatives).collect(),
+        other => vec![other],
+    }
+}
+
+/// Returns the types with which `readers` read the item `index` of a JSON array. `None` stands for any item.
+fn item_types<'a>(readers: &[&'a Type], index: Option<usize>) -> Vec<&'a Type> {
+    let mut types: Vec<&'a Type> = Vec::new();
+    for &reader in readers {
+        match (reader, index) {
+            (Type::List(item), _) => types.push(item),
+            (Type::Tuple(items), Some(index)) if index < items.len() => types.push(&items[index]),
+            (Type::Tuple(items), None) => types.extend(items),
+            _ => {}
+        }
+    }
+    types
+}
+
+/// Returns the types with which `readers` read the member `name` of a JSON object. `None` stands for any member.
+fn member_types<'a>(readers: &[&'a Type], name: Option<&String>) -> Vec<&'a Type> {
+    let mut types: Vec<&'a Type> = Vec::new();
+    for &reader in readers {
+        match reader {
+            Type::Map(_, value) => types.push(value),
+            Type::Fields(members) | Type::Variants(members) => {
+                let matching = members
+                    .iter()
+                    .filter(|member| name.is_none_or(|name| member.names.contains(name)));
+                types.extend(matching.map(|member| &member.value_type));
+            }
+            _ => {}
+        }
+    }
+    types
+}
+
+/// Returns true if two structs are different variants of a tagged union, so that neither reads the other's values.
+fn have_different_tags(one: &Type, other: &Type) -> bool {
+    let (Type::Fields(fields), Type::Fields(other_fields)) = (one, other) else { return false };
+    fields
+        .iter()
+        .any(|field| other_fields.iter().any(|other_field| are_different_tags(field, other_field)))
+}
+
+/// Returns true if two fields have the same name, and are enums without a common variant.
+fn are_different_tags(one: &Member, other: &Member) -> bool {
+    let Type::Variants(tags) = &one.value_type else { return false };
+    let Type::Variants(other_tags) = &other.value_type else { return false };
+    let is_common =
+        |tag: &Member| other_tags.iter().any(|other_tag| tag.shares_name_with(other_tag));
+    one.shares_name_with(other) && !tags.iter().any(is_common)
+}
+
+/// Describes a type in a few words, for a message.
+fn summary(value_type: &Type) -> String {
+    match value_type {
         Type::Scalar(name) => name.clone(),
         Type::Optional(inner) => format!("optional {}", summary(inner)),
         Type::List(inner) => format!("list of {}", summary(inner)),
@@ -57,123 +245,4 @@ fn summary(of: &Type) -> String {
         Type::Fields(fields) => format!("{} fields", fields.len()),
         Type::Variants(_) | Type::Union(_) => "variants".to_owned(),
     }
-}
-
-/// Compares types in JSON. Any of the types `new` may read a value of `old`.
-fn by_name(old: &Type, new: &[&Type], place: &str, found: &mut Vec<Finding>) {
-    let new: Vec<&Type> = new.iter().flat_map(|it| alternatives(it)).collect();
-    if new.iter().any(|it| it.is("any")) {
-        old.walk(place, &mut |place, part| {
-            if LOOKALIKES.iter().any(|(special, _)| part.is(special) && !new.contains(&part)) {
-                found.push(Cause::Meaning { was: summary(part), is: "any JSON".into() }.at(place));
-            }
-        });
-        return;
-    }
-    for old in alternatives(old) {
-        match old {
-            Type::Scalar(was) if was == "any" || was == "null" => {}
-            Type::Scalar(was) => {
-                let has = |class: &str| {
-                    new.iter().find(|it| matches!(it, Type::Scalar(is) if class_of(is) == class))
-                };
-                let was_class = class_of(was);
-                let mut pairs = LOOKALIKES.iter().flat_map(|&(a, b)| [(a, b), (b, a)]);
-                let lookalike = pairs.find(|pair| pair.0 == was_class).and_then(|pair| has(pair.1));
-                if let (None, Some(is)) = (has(was_class), lookalike) {
-                    found.push(Cause::Meaning { was: was.clone(), is: summary(is) }.at(place));
-                }
-            }
-            Type::List(item) => by_name(item, &items(&new, None), place, found),
-            Type::Tuple(parts) => {
-                for (at, part) in parts.iter().enumerate() {
-                    by_name(part, &items(&new, Some(at)), place, found);
-                }
-            }
-            Type::Map(key, value) => {
-                let keys = new.iter().filter_map(|it| match it {
-                    Type::Map(key, _) => Some(&**key),
-                    _ => None,
-                });
-                let keys: Vec<&Type> = keys.collect();
-                let inside = format!("{place}.*");
-                if keys.is_empty() {
-                    found.push(Cause::Unchecked.at(&inside));
-                }
-                by_name(key, &keys, place, found);
-                by_name(value, &members(&new, None), &inside, found);
-            }
-            Type::Fields(fields) | Type::Variants(fields) => {
-                let new: Vec<_> = new.iter().copied().filter(|it| !excludes(old, it)).collect();
-                // A variant without content is a string, and fails to decode if it is unknown.
-                for (names, inner) in fields.iter().filter(|(_, inner)| !inner.is("null")) {
-                    for name in names {
-                        let (new, place) = (members(&new, Some(name)), format!("{place}.{name}"));
-                        if new.is_empty() {
-                            found.push(Cause::Unchecked.at(&place));
-                        } else {
-                            by_name(inner, &new, &place, found);
-                        }
-                    }
-                }
-            }
-            Type::Optional(_) | Type::Union(_) => unreachable!("these are no alternatives"),
-        }
-    }
-}
-
-fn class_of(scalar: &str) -> &str {
-    match scalar.as_bytes() {
-        [b'u' | b'i' | b'f', b'0'..=b'9', ..] => "number",
-        b"uuid" | b"char" => "string",
-        _ => scalar,
-    }
-}
-
-fn alternatives(of: &Type) -> Vec<&Type> {
-    match of {
-        Type::Optional(inner) => alternatives(inner),
-        Type::Union(variants) => variants.iter().flat_map(alternatives).collect(),
-        other => vec![other],
-    }
-}
-
-/// Returns the types of the item `at` of an array, or those of all items.
-fn items<'a>(types: &[&'a Type], at: Option<usize>) -> Vec<&'a Type> {
-    let of = |it: &&'a Type| match (*it, at) {
-        (Type::List(item), _) => vec![&**item],
-        (Type::Tuple(parts), Some(at)) => parts.get(at).into_iter().collect(),
-        (Type::Tuple(parts), None) => parts.iter().collect(),
-        _ => Vec::new(),
-    };
-    types.iter().flat_map(of).collect()
-}
-
-/// Returns the types of the member `name` of an object, or those of all members.
-fn members<'a>(types: &[&'a Type], name: Option<&String>) -> Vec<&'a Type> {
-    let is_meant = |(names, _): &&Member| name.is_none_or(|name| names.contains(name));
-    let of = |it: &&'a Type| match *it {
-        Type::Map(_, value) => vec![&**value],
-        Type::Fields(all) | Type::Variants(all) => {
-            all.iter().filter(is_meant).map(|(_, inner)| inner).collect()
-        }
-        _ => Vec::new(),
-    };
-    types.iter().flat_map(of).collect()
-}
-
-/// Returns true if two objects have a tag in the same field, and are different variants of a union.
-fn excludes(one: &Type, other: &Type) -> bool {
-    let (Type::Fields(one), Type::Fields(other)) = (one, other) else { return false };
-    let mut pairs = one.iter().flat_map(|one| other.iter().map(move |other| (one, other)));
-    pairs.any(|pair| match pair {
-        ((name, Type::Variants(one)), (same, Type::Variants(other))) if overlap(name, same) => {
-            !one.iter().any(|(one, _)| other.iter().any(|(other, _)| overlap(one, other)))
-        }
-        _ => false,
-    })
-}
-
-fn overlap(names: &[String], others: &[String]) -> bool {
-    names.iter().any(|name| others.contains(name))
 }

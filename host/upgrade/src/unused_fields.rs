@@ -1,42 +1,57 @@
-//! Finds the fields that an upgrade of a row ignores.
+//! Finds the fields that an upgrade of a row ignores, and whose values it therefore loses.
 //!
-//! An upgrade depends only on the row. So this changes a field that has vanished, and looks whether the result changes.
+//! A field that is missing from the upgraded row is not necessarily lost: the upgrade may have computed another field
+//! from it. An experiment tells the two apart, because an upgrade depends only on its row. This file changes the
+//! vanished field, and runs the upgrade again. If the result stays the same, the upgrade ignores the field.
 
 use std::collections::BTreeMap;
 
 use quorate_core::state::Fault;
 use serde_json::{Value, json};
 
-use crate::description::Type;
-use crate::json::{member_pointer, scalars, to_row};
-use crate::omitted_fields::Side;
-use crate::values::{ValueComparison, is_empty, is_zero};
+use crate::change::DataPath;
+use crate::description::{Member, Type};
+use crate::json::{is_empty, is_zero, long_integer, member_pointer, scalars, to_row};
+use crate::values::ValueComparison;
+use crate::version::Side;
 
 /// Number of scalars that are changed in a vanished list or object.
 const SCALARS_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FieldUse {
+enum FieldUse {
     Used,
     Ignored,
     /// The module cannot read the changed values, for example because the field has only one valid value.
     Unknown,
 }
 
-/// A row as the active module writes it, and as the new one has upgraded it.
+/// A row before and after the new module's upgrade.
 pub(crate) struct UpgradedRow<'r> {
     pub(crate) old_version: u32,
-    pub(crate) was: &'r Value,
-    pub(crate) is: &'r Value,
-    pub(crate) stored_is: &'r [u8],
+    /// The row as the old module writes it.
+    pub(crate) old: &'r Value,
+    /// The upgraded row.
+    pub(crate) new: &'r Value,
+    /// The upgraded row as the new module encodes it.
+    pub(crate) new_bytes: &'r [u8],
+}
+
+/// A part of a row that is still to be visited, before and after the upgrade.
+struct Part<'r> {
+    old: &'r Value,
+    new: &'r Value,
+    path: DataPath,
+    /// The JSON pointer to the part in its row.
+    pointer: String,
 }
 
 pub(crate) struct UnusedFields<'a> {
     new: Side<'a>,
     /// The type that the upgrade reads.
     old_type: &'a Type,
-    /// Each place is tried with the first row in which it has vanished.
-    pub(crate) uses: BTreeMap<String, FieldUse>,
+    /// The results so far. Each field is tried with the first row from which it has vanished.
+    uses: BTreeMap<DataPath, FieldUse>,
 }
 
 impl<'a> UnusedFields<'a> {
@@ -44,120 +59,143 @@ impl<'a> UnusedFields<'a> {
         Self { new, old_type, uses: BTreeMap::new() }
     }
 
-    /// Returns the places that have a value in this row, and that the upgrade ignores.
+    /// Returns true if an experiment has shown whether the upgrade uses this field.
+    pub(crate) fn is_decided(&self, path: &str) -> bool {
+        matches!(self.uses.get(path), Some(FieldUse::Used | FieldUse::Ignored))
+    }
+
+    /// Returns the fields that have a value in this row, and that the upgrade ignores.
     pub(crate) fn find(
         &mut self,
         values: &ValueComparison<'_>,
         row: &UpgradedRow<'_>,
-    ) -> Result<Vec<String>, Fault> {
+    ) -> Result<Vec<DataPath>, Fault> {
         let mut ignored = Vec::new();
-        let mut parts = vec![(row.was, row.is, self.new.1.name.clone(), String::new())];
-        while let Some((was, is, place, pointer)) = parts.pop() {
-            match (was, is) {
-                (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
-                    for (at, (was, is)) in was.iter().zip(is).enumerate() {
-                        parts.push((was, is, place.clone(), format!("{pointer}/{at}")));
-                    }
-                }
-                (Value::Object(fields), Value::Object(_))
-                    if !values.is_map(&place) || !is_empty(is) =>
-                {
-                    for (name, was) in
-                        fields.iter().filter(|(name, was)| is[name.as_str()] != **was)
-                    {
-                        if !(values.is_map(&place) && is[name].is_null()) {
-                            let inside = values.inside(&place, name);
-                            parts.push((was, &is[name], inside, member_pointer(&pointer, name)));
-                        }
-                    }
-                }
-                (_, Value::Null) if !is_empty(was) && !is_zero(was) => {
-                    if !self.uses.contains_key(&place) {
-                        self.uses.insert(place.clone(), self.try_changes(row, was, &pointer)?);
-                    }
-                    if self.uses[&place] == FieldUse::Ignored {
-                        ignored.push(place);
-                    }
-                }
-                _ => {}
+        let path = self.new.collection.name.clone();
+        let mut parts = vec![Part { old: row.old, new: row.new, path, pointer: String::new() }];
+        while let Some(part) = parts.pop() {
+            let has_vanished = part.new.is_null() && !is_empty(part.old) && !is_zero(part.old);
+            if !has_vanished {
+                parts.extend(inner_parts(values, &part));
+                continue;
+            }
+            if !self.uses.contains_key(&part.path) {
+                let field_use = self.find_use(row, &part)?;
+                self.uses.insert(part.path.clone(), field_use);
+            }
+            if self.uses[&part.path] == FieldUse::Ignored {
+                ignored.push(part.path);
             }
         }
         Ok(ignored)
     }
 
-    fn try_changes(
-        &self,
-        row: &UpgradedRow<'_>,
-        field: &Value,
-        pointer: &str,
-    ) -> Result<FieldUse, Fault> {
-        let mut found = FieldUse::Unknown;
-        for (pointer, scalar) in scalars(field, pointer).into_iter().take(SCALARS_MAX) {
-            for other in
-                other_values(scalar).into_iter().chain(other_variants(self.old_type, scalar))
-            {
-                let mut changed = row.was.clone();
-                if let Some(part) = changed.pointer_mut(&pointer) {
-                    *part = other;
-                }
-                match self.new.0.rewrite_one(self.new.1, &to_row(row.old_version, &changed))? {
-                    Some(result) if result != row.stored_is => return Ok(FieldUse::Used),
-                    Some(_) => found = FieldUse::Ignored,
-                    None => {}
+    /// Changes the vanished `field` in several ways, and observes the upgrade.
+    fn find_use(&self, row: &UpgradedRow<'_>, field: &Part<'_>) -> Result<FieldUse, Fault> {
+        let field_scalars = scalars(field.old, &field.pointer);
+        let mut field_use = FieldUse::Unknown;
+        for scalar in field_scalars.iter().take(SCALARS_MAX) {
+            let mut replacements = other_values(scalar.value);
+            replacements.extend(other_variants(self.old_type, scalar.value));
+            for replacement in replacements {
+                match self.try_replacement(row, &scalar.pointer, replacement)? {
+                    FieldUse::Used => return Ok(FieldUse::Used),
+                    FieldUse::Ignored => field_use = FieldUse::Ignored,
+                    FieldUse::Unknown => {}
                 }
             }
         }
-        // The upgrade may read only the length of a list, or its later items.
-        let is_partial = field.is_array() || scalars(field, "").len() > SCALARS_MAX;
-        Ok(if is_partial { self.try_without(row, pointer, found)? } else { found })
+        if field.old.is_array() {
+            // The upgrade may read only the length of a list, or its later items.
+            return Ok(match self.try_replacement(row, &field.pointer, json!([]))? {
+                FieldUse::Unknown => field_use,
+                decided => decided,
+            });
+        }
+        if field_scalars.len() > SCALARS_MAX {
+            // The upgrade may read a part of the object that was not changed.
+            return Ok(FieldUse::Unknown);
+        }
+        Ok(field_use)
     }
 
-    fn try_without(
+    /// Upgrades the row with `replacement` at `pointer`, and compares the result with the original one.
+    fn try_replacement(
         &self,
         row: &UpgradedRow<'_>,
         pointer: &str,
-        found: FieldUse,
+        replacement: Value,
     ) -> Result<FieldUse, Fault> {
-        let mut changed = row.was.clone();
-        let Some(list @ Value::Array(_)) = changed.pointer_mut(pointer) else {
-            return Ok(FieldUse::Unknown);
-        };
-        *list = json!([]);
-        Ok(match self.new.0.rewrite_one(self.new.1, &to_row(row.old_version, &changed))? {
-            Some(result) if result != row.stored_is => FieldUse::Used,
+        let mut changed = row.old.clone();
+        if let Some(part) = changed.pointer_mut(pointer) {
+            *part = replacement;
+        }
+        Ok(match self.new.rewrite_one(&to_row(row.old_version, &changed))? {
+            Some(result) if result != row.new_bytes => FieldUse::Used,
             Some(_) => FieldUse::Ignored,
-            None => found,
+            None => FieldUse::Unknown,
         })
     }
 }
 
+/// Returns the items or fields of `part` in which a value may have vanished.
+fn inner_parts<'r>(values: &ValueComparison<'_>, part: &Part<'r>) -> Vec<Part<'r>> {
+    let mut inner = Vec::new();
+    match (part.old, part.new) {
+        (Value::Array(old_items), Value::Array(new_items))
+            if old_items.len() == new_items.len() =>
+        {
+            for (index, (old, new)) in old_items.iter().zip(new_items).enumerate() {
+                let pointer = format!("{}/{index}", part.pointer);
+                inner.push(Part { old, new, path: part.path.clone(), pointer });
+            }
+        }
+        (Value::Object(old_fields), Value::Object(_)) => {
+            for (name, old) in old_fields {
+                let new = &part.new[name];
+                // The keys of a map are data, which an upgrade may remove or rename.
+                let is_removed_key = values.is_map(&part.path) && new.is_null();
+                if new != old && !is_removed_key {
+                    let path = values.member_path(&part.path, name);
+                    let pointer = member_pointer(&part.pointer, name);
+                    inner.push(Part { old, new, path, pointer });
+                }
+            }
+        }
+        _ => {}
+    }
+    inner
+}
+
 /// Returns the other variants of each enum in `row_type` that has the variant `scalar`.
 fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
+    let is_own = |variant: &Member| variant.names.iter().any(|name| scalar == name);
     let mut others = Vec::new();
     row_type.walk("", &mut |_, part| {
         let Type::Variants(variants) = part else { return };
-        let (own, rest): (Vec<_>, Vec<_>) =
-            variants.iter().partition(|(names, _)| names.iter().any(|name| scalar == name));
-        if !own.is_empty() {
-            others.extend(rest.iter().filter_map(|(names, _)| Some(json!(names.first()?))));
+        if variants.iter().any(is_own) {
+            let rest = variants.iter().filter(|variant| !is_own(variant));
+            others.extend(rest.filter_map(Member::name_as_json));
         }
     });
     others
 }
 
+/// Returns values that differ from `scalar`, and that its type probably accepts.
 fn other_values(scalar: &Value) -> Vec<Value> {
-    if let Some(digits) = crate::json::long_integer(scalar) {
+    if let Some(digits) = long_integer(scalar) {
         return vec![json!(0), json!(digits.len())];
     }
     match scalar {
-        Value::Bool(bool) => vec![json!(!bool)],
+        Value::Bool(flag) => vec![json!(!flag)],
         Value::String(text) => {
-            // A UUID, a date or encoded bytes stay valid with another first character.
+            // A UUID, a date or encoded bytes stay valid with a different first character.
             let digit = if text.starts_with('1') { '2' } else { '1' };
             let same_form: String = [digit].into_iter().chain(text.chars().skip(1)).collect();
             vec![json!(format!("{text}0")), json!(format!("x{text}")), json!(""), json!(same_form)]
         }
         _ => {
+            // Try a large step too, because the upgrade may round the number.
             let larger = |step| scalar.as_i64().and_then(|number| number.checked_add(step));
             [Some(0), larger(1), larger(1_000_003)].into_iter().flatten().map(Value::from).collect()
         }

@@ -1,213 +1,288 @@
-//! Compares a value in JSON as the active module would write it, and as the new one would.
+//! Compares two forms of one row, field by field: the JSON that the old module writes, and the JSON that the new
+//! module writes.
+//!
+//! The functions here walk both values recursively, and track the [`DataPath`] of the part that they compare. They
+//! rely on serde_json's indexing, which yields null for a missing field or item.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Number, Value};
 
-use crate::change::{Cause, Finding};
+use crate::change::{Cause, DataPath, Finding};
 use crate::description::Type;
-use crate::json::to_text;
+use crate::json::{is_empty, is_zero, shown};
 
-/// Characters of a value that a message shows.
-const SHOWN_CHARS_MAX: usize = 40;
-
-/// Compares the values of one collection.
+/// Compares the values of one collection. Knows what the old and the new type have at each path.
 #[derive(Default)]
 pub(crate) struct ValueComparison<'a> {
-    /// Places of maps, whose keys are no part of a place.
-    maps: BTreeSet<String>,
-    /// Places that the new type has, under all their names.
-    known: BTreeSet<String>,
-    /// In a union, a known place may belong to another variant.
+    /// Paths at which either type has a map. In JSON, a map looks like a struct, but its keys are data.
+    maps: BTreeSet<DataPath>,
+    old_paths: BTreeSet<DataPath>,
+    /// Includes the aliases of fields.
+    new_paths: BTreeSet<DataPath>,
+    /// Paths that are optional in the new type.
+    optional: BTreeSet<DataPath>,
+    /// The new type has a union, so a path in `new_paths` may belong to a different variant.
     has_union: bool,
-    /// Places that the old type has.
-    known_before: BTreeSet<String>,
-    /// Places of the new type that are optional.
-    optional: BTreeSet<String>,
-    /// The names of each variant of the new type that has aliases, with the place of its enum.
-    aliases: Vec<(String, &'a [String])>,
+    renamed_variants: Vec<RenamedVariant<'a>>,
+}
+
+/// A variant of an enum in the new type that has aliases.
+struct RenamedVariant<'a> {
+    enum_path: DataPath,
+    names: &'a [String],
 }
 
 impl<'a> ValueComparison<'a> {
     pub(crate) fn new(collection: &str, old: &Type, new: &'a Type) -> Self {
         let mut this = Self::default();
-        for side in [old, new] {
-            side.walk(collection, &mut |place, part| {
-                if let Type::Map(..) = part {
-                    this.maps.insert(place.to_owned());
-                }
-            });
-        }
-        old.walk(collection, &mut |place, _| this.known_before.extend([place.to_owned()]));
-        new.walk(collection, &mut |place, part| {
-            this.known.insert(place.to_owned());
-            if let Type::Optional(_) = part {
-                this.optional.insert(place.to_owned());
-            }
-            this.has_union |= matches!(part, Type::Union(_));
-            if let Type::Variants(variants) = part {
-                let renamed = variants.iter().filter(|(names, _)| names.len() > 1);
-                this.aliases.extend(renamed.map(|(names, _)| (place.to_owned(), &names[..])));
+        old.walk(collection, &mut |path, part| {
+            this.old_paths.insert(path.to_owned());
+            if let Type::Map(..) = part {
+                this.maps.insert(path.to_owned());
             }
         });
+        new.walk(collection, &mut |path, part| this.add_new_part(path, part));
         this
     }
 
-    /// Returns the place of the member `name` of the object at `place`.
-    pub(crate) fn inside(&self, place: &str, name: &str) -> String {
-        format!("{place}.{}", if self.maps.contains(place) { "*" } else { name })
+    fn add_new_part(&mut self, path: &str, part: &'a Type) {
+        self.new_paths.insert(path.to_owned());
+        match part {
+            Type::Map(..) => {
+                self.maps.insert(path.to_owned());
+            }
+            Type::Optional(_) => {
+                self.optional.insert(path.to_owned());
+            }
+            Type::Union(_) => self.has_union = true,
+            Type::Variants(variants) => {
+                for variant in variants.iter().filter(|variant| variant.names.len() > 1) {
+                    let renamed =
+                        RenamedVariant { enum_path: path.to_owned(), names: &variant.names };
+                    self.renamed_variants.push(renamed);
+                }
+            }
+            _ => {}
+        }
     }
 
-    pub(crate) fn is_map(&self, place: &str) -> bool {
-        self.maps.contains(place)
+    /// Returns the path of the member `name` of the JSON object at `path`.
+    pub(crate) fn member_path(&self, path: &str, name: &str) -> DataPath {
+        if self.is_map(path) { format!("{path}.*") } else { format!("{path}.{name}") }
     }
 
-    /// Returns true if the new type has this place.
-    pub(crate) fn is_known(&self, place: &str) -> bool {
-        self.known.contains(place)
+    pub(crate) fn is_map(&self, path: &str) -> bool {
+        self.maps.contains(path)
     }
 
-    /// Returns the parts of `was` that `is` lacks or has changed. `back` is `is` as the active module would
-    /// write it, or null: a field that comes back is a default, and not lost.
-    pub(crate) fn compare(&self, [was, is, back]: [&Value; 3], place: &str) -> Vec<Finding> {
-        let is_same = match (was, is) {
-            (Value::Object(was), Value::Object(is)) => return self.fields(was, is, back, place),
-            (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
-                let item = |at: usize| self.compare([&was[at], &is[at], &back[at]], place);
-                return (0..was.len()).flat_map(item).collect();
-            }
-            (Value::Number(was), Value::Number(is)) => is_same_number(was, is),
-            (Value::String(was), Value::String(is)) if was != is => {
-                let mut renamed = self.aliases.iter().filter(|(at, _)| at == place);
-                renamed.any(|(_, names)| names.contains(was) && names.contains(is))
-            }
-            _ => was == is,
-        };
-        if is_same {
-            return Vec::new();
-        }
-        vec![Cause::Value { was: shown(was), is: shown(is) }.at(place)]
-    }
-
-    /// Returns the fields that `stored` has and `is` reads, although the old type and so `was` lack them.
-    pub(crate) fn leftovers(&self, [stored, was, is]: [&Value; 3], place: &str) -> Vec<Finding> {
-        let mut found = Vec::new();
-        for (at, stored) in stored.as_array().into_iter().flatten().enumerate() {
-            found.extend(self.leftovers([stored, &was[at], &is[at]], place));
-        }
-        for (name, stored) in stored.as_object().into_iter().flatten() {
-            let (inside, was, is) = (self.inside(place, name), &was[name], &is[name]);
-            if !was.is_null() {
-                found.extend(self.leftovers([stored, was, is], &inside));
-            } else if !is_empty(stored) && !is_empty(is) && !self.known_before.contains(&inside) {
-                found.push(Cause::Leftover.at(&inside));
-            }
-        }
-        found
-    }
-
-    /// Returns the fields of `was` whose values a migration has not carried into `is`. A field counts as
-    /// carried if another one has gained its value, if there is a new field for each one that is gone, or if
-    /// `is_excused` says so.
-    pub(crate) fn forgotten(
-        &self,
-        was: &Value,
-        is: &Value,
-        place: &str,
-        is_excused: &dyn Fn(&str, &Value) -> bool,
-    ) -> Vec<Finding> {
-        let inner = |was, is, place: &str| self.forgotten(was, is, place, is_excused);
-        let (fields, others) = match (was, is) {
-            (Value::Object(was), Value::Object(is)) => (was, is),
-            (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
-                return was.iter().zip(is).flat_map(|(was, is)| inner(was, is, place)).collect();
-            }
-            _ => return Vec::new(),
-        };
-        let changed =
-            others.iter().filter(|(name, value)| was[name.as_str()] != **value && !is_empty(value));
-        let (mut found, mut gone, mut receivers) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (name, value) in fields.iter().filter(|(_, value)| !is_empty(value)) {
-            let inside = self.inside(place, name);
-            if !is[name].is_null() || self.maps.contains(place) {
-                found.extend(inner(value, &is[name], &inside));
-            } else if let Some((name, _)) = changed.clone().find(|(_, it)| contains(it, value)) {
-                receivers.insert(name);
-            } else if is_excused(&inside, value) {
-                continue;
-            } else if others.contains_key(name) {
-                found.push(Cause::Forgotten.at(&inside));
-            } else if !is_zero(value) {
-                gone.push(Cause::Forgotten.at(&inside));
-            }
-        }
-        let new =
-            changed.filter(|(name, _)| !fields.contains_key(*name) && !receivers.contains(name));
-        if gone.len() > new.count() {
-            found.extend(gone);
-        }
-        found
+    pub(crate) fn is_in_new_type(&self, path: &str) -> bool {
+        self.new_paths.contains(path)
     }
 
     pub(crate) fn has_optional_fields(&self) -> bool {
         !self.optional.is_empty()
     }
 
-    /// Returns the optional fields of the new type in which `stored` has null.
-    pub(crate) fn undefined(&self, stored: &Value, place: &str) -> Vec<Finding> {
-        let items = stored.as_array().into_iter().flatten();
-        let mut found: Vec<_> = items.flat_map(|item| self.undefined(item, place)).collect();
-        for (name, field) in stored.as_object().into_iter().flatten() {
-            let inside = self.inside(place, name);
-            if field.is_null() && self.optional.contains(&inside) {
-                found.push(Cause::Undefined.at(&inside));
-            }
-            found.extend(self.undefined(field, &inside));
-        }
-        found
-    }
-
-    fn fields(
+    /// Returns the parts of `old` that `new` lacks or has changed.
+    ///
+    /// `round_trip` is `new` as the old module would rewrite it, or null if that is unknown. A field that comes back
+    /// there has only its default value, so nothing is lost without it.
+    pub(crate) fn compare(
         &self,
-        was: &Map<String, Value>,
-        is: &Map<String, Value>,
-        back: &Value,
-        place: &str,
+        old: &Value,
+        new: &Value,
+        round_trip: &Value,
+        path: &str,
     ) -> Vec<Finding> {
-        let mut added: Vec<_> = is.iter().filter(|(name, _)| !was.contains_key(*name)).collect();
+        let is_same = match (old, new) {
+            (Value::Object(old), Value::Object(new)) => {
+                return self.compare_fields(old, new, round_trip, path);
+            }
+            (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+                let mut found = Vec::new();
+                for (index, (old, new)) in old.iter().zip(new).enumerate() {
+                    found.extend(self.compare(old, new, &round_trip[index], path));
+                }
+                return found;
+            }
+            (Value::Number(old), Value::Number(new)) => is_same_number(old, new),
+            (Value::String(old), Value::String(new)) => {
+                old == new || self.is_same_variant(path, old, new)
+            }
+            _ => old == new,
+        };
+        if is_same {
+            return Vec::new();
+        }
+        vec![Cause::Value { old: shown(old), new: shown(new) }.at(path)]
+    }
+
+    /// Returns true if both names belong to one variant of the enum at `path`.
+    fn is_same_variant(&self, path: &str, old_name: &str, new_name: &str) -> bool {
+        self.renamed_variants.iter().any(|variant| {
+            let has_name = |wanted: &str| variant.names.iter().any(|name| name == wanted);
+            variant.enum_path == path && has_name(old_name) && has_name(new_name)
+        })
+    }
+
+    fn compare_fields(
+        &self,
+        old: &Map<String, Value>,
+        new: &Map<String, Value>,
+        round_trip: &Value,
+        path: &str,
+    ) -> Vec<Finding> {
+        let mut added: Vec<_> = new.iter().filter(|(name, _)| !old.contains_key(*name)).collect();
         let mut found = Vec::new();
-        for (name, was) in was {
-            let (inside, back) = (self.inside(place, name), &back[name]);
-            if let Some(is) = is.get(name) {
-                found.extend(self.compare([was, is, back], &inside));
+        for (name, old_value) in old {
+            let field_path = self.member_path(path, name);
+            let round_trip = &round_trip[name];
+            if let Some(new_value) = new.get(name) {
+                found.extend(self.compare(old_value, new_value, round_trip, &field_path));
                 continue;
             }
-            // A type may leave out a field that has its default.
-            let is_known = self.known.contains(&inside);
-            if is_empty(was) || was == back || (is_zero(was) && is_known && !self.has_union) {
+            // The field is gone. But a type may leave out a field that has its default.
+            let is_in_new_type = self.is_in_new_type(&field_path);
+            let is_omitted_zero = is_zero(old_value) && is_in_new_type && !self.has_union;
+            if is_empty(old_value) || old_value == round_trip || is_omitted_zero {
                 continue;
             }
-            // An alias moves the value to another name. Where the type is unknown, only the value shows this.
-            let is_moved = |(name, is): &(&String, &Value)| {
-                (is_known || !self.known.contains(&self.inside(place, name)))
-                    && self.compare([was, is, back], &inside).is_empty()
+            // An alias moves the value to an added field. Where the type is undescribed, only the value shows this.
+            let has_received_value = |(added_name, added_value): &(&String, &Value)| {
+                let may_be_alias =
+                    is_in_new_type || !self.is_in_new_type(&self.member_path(path, added_name));
+                may_be_alias
+                    && self.compare(old_value, added_value, round_trip, &field_path).is_empty()
             };
-            match added.iter().position(is_moved) {
-                Some(at) => drop(added.remove(at)),
-                None => found.push(Cause::Field.at(&inside)),
+            match added.iter().position(has_received_value) {
+                Some(index) => {
+                    added.remove(index);
+                }
+                None => found.push(Cause::RemovedField.at(&field_path)),
             }
+        }
+        found
+    }
+
+    /// Returns the fields that an earlier module has left in `stored`: the old type ignores them, and the new type
+    /// reads them again.
+    pub(crate) fn leftovers(
+        &self,
+        stored: &Value,
+        old: &Value,
+        new: &Value,
+        path: &str,
+    ) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (index, item) in stored.as_array().into_iter().flatten().enumerate() {
+            found.extend(self.leftovers(item, &old[index], &new[index], path));
+        }
+        for (name, field) in stored.as_object().into_iter().flatten() {
+            let field_path = self.member_path(path, name);
+            if !old[name].is_null() {
+                found.extend(self.leftovers(field, &old[name], &new[name], &field_path));
+                continue;
+            }
+            let comes_back = !is_empty(field) && !is_empty(&new[name]);
+            if comes_back && !self.old_paths.contains(&field_path) {
+                found.push(Cause::Leftover.at(&field_path));
+            }
+        }
+        found
+    }
+
+    /// Returns the fields of `old` whose values a migration or an upgrade has not carried into `new`.
+    ///
+    /// A conversion may change values in any way, so this is a heuristic. A field counts as carried over:
+    ///
+    /// - if another field has gained its value,
+    /// - if `is_excused` accepts its path and value, or
+    /// - if its object has at least as many new fields as removed ones, which may have replaced them.
+    pub(crate) fn forgotten(
+        &self,
+        old: &Value,
+        new: &Value,
+        path: &str,
+        is_excused: &dyn Fn(&str, &Value) -> bool,
+    ) -> Vec<Finding> {
+        match (old, new) {
+            (Value::Object(old), Value::Object(new)) => {
+                self.forgotten_fields(old, new, path, is_excused)
+            }
+            (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+                let items = old.iter().zip(new);
+                items.flat_map(|(old, new)| self.forgotten(old, new, path, is_excused)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn forgotten_fields(
+        &self,
+        old: &Map<String, Value>,
+        new: &Map<String, Value>,
+        path: &str,
+        is_excused: &dyn Fn(&str, &Value) -> bool,
+    ) -> Vec<Finding> {
+        // The fields that have a value which they did not have before.
+        let gained: Vec<(&String, &Value)> = new
+            .iter()
+            .filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value))
+            .collect();
+        // Those among them that have received the value of a vanished field.
+        let mut receivers = BTreeSet::new();
+        let mut removed = Vec::new();
+        let mut found = Vec::new();
+        for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
+            let field_path = self.member_path(path, name);
+            let new_value = new.get(name).unwrap_or(&Value::Null);
+            if !new_value.is_null() || self.is_map(path) {
+                found.extend(self.forgotten(old_value, new_value, &field_path, is_excused));
+                continue;
+            }
+            // The value has vanished from this field.
+            if let Some((receiver, _)) = gained.iter().find(|(_, value)| contains(value, old_value))
+            {
+                receivers.insert(*receiver);
+                continue;
+            }
+            if is_excused(&field_path, old_value) {
+                continue;
+            }
+            let is_set_to_null = new.contains_key(name);
+            if is_set_to_null {
+                found.push(Cause::Forgotten.at(&field_path));
+            } else if !is_zero(old_value) {
+                removed.push(Cause::Forgotten.at(&field_path));
+            }
+        }
+        let replacements =
+            gained.iter().filter(|(name, _)| !old.contains_key(*name) && !receivers.contains(name));
+        if removed.len() > replacements.count() {
+            found.extend(removed);
+        }
+        found
+    }
+
+    /// Returns the optional fields of the new type in which `stored` has null.
+    pub(crate) fn undefined(&self, stored: &Value, path: &str) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for item in stored.as_array().into_iter().flatten() {
+            found.extend(self.undefined(item, path));
+        }
+        for (name, field) in stored.as_object().into_iter().flatten() {
+            let field_path = self.member_path(path, name);
+            if field.is_null() && self.optional.contains(&field_path) {
+                found.push(Cause::Undefined.at(&field_path));
+            }
+            found.extend(self.undefined(field, &field_path));
         }
         found
     }
 }
 
-pub(crate) fn is_empty(value: &Value) -> bool {
-    value.is_null()
-        || value.as_array().is_some_and(Vec::is_empty)
-        || value.as_object().is_some_and(Map::is_empty)
-}
-
-/// Returns true if `part` is in `whole`, at any depth, or as a part of a string.
+/// Returns true if `part` is in `whole`, at any depth, or as a substring.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         _ if whole == part => true,
@@ -218,25 +293,14 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-pub(crate) fn is_zero(value: &Value) -> bool {
-    *value == false || *value == "" || value.as_f64() == Some(0.0)
-}
-
 /// `1` equals `1.0`, but a float does not equal an integer that it has rounded.
 fn is_same_number(one: &Number, other: &Number) -> bool {
     match (one.as_i128(), other.as_i128()) {
         (Some(one), Some(other)) => one == other,
         (None, None) => one == other,
         (Some(integer), None) | (None, Some(integer)) => {
-            one.as_f64() == other.as_f64() && integer as f64 as i128 == integer
+            let fits_a_float = integer as f64 as i128 == integer;
+            fits_a_float && one.as_f64() == other.as_f64()
         }
-    }
-}
-
-pub(crate) fn shown(value: &Value) -> String {
-    let text = to_text(value);
-    match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text,
     }
 }

@@ -1,4 +1,7 @@
 //! Asks one version of a module about stored data (docs/internals/module-abi.md, "Stored types").
+//!
+//! Each question is a call with a reserved tag, which the module's library answers. The call runs in a new instance,
+//! outside the log, and cannot see the cluster's data.
 
 use std::sync::Arc;
 
@@ -12,32 +15,81 @@ use quorate_core::state::Fault;
 use crate::description::{Collection, Description};
 use crate::entries::Entry;
 
+// The tags of the questions.
 const DESCRIBE_TYPES: u8 = 16;
 const REWRITE_VALUES: u8 = 17;
 const SHOW_KEY: u8 = 18;
 const REWRITE_IN_OWN_VERSION: u8 = 20;
+
+/// In a response, this length stands for a value that the module cannot read.
+const UNREADABLE: u32 = u32::MAX;
 /// Fuel for one call, which handles about 256 KiB, or one larger value.
 const CALL_FUEL: u64 = 4_000_000_000;
 /// A value may be larger than the cluster's limit for a response.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
+/// A loaded module, and its description.
 pub(crate) struct Version<'a> {
     modules: &'a dyn Modules,
     pub(crate) hash: ModuleHash,
     limits: ModuleLimits,
-    /// False for a module of release 0.1.2 or earlier, or without one of the libraries.
+    /// False for a module of release 0.1.2 or earlier, and for one that uses neither of the libraries.
     pub(crate) is_described: bool,
     pub(crate) description: Description,
 }
 
 /// A key as a module decodes it.
 pub(crate) struct ShownKey {
+    /// For example `(string, u32)`.
     pub(crate) types: String,
+    /// For example `("ann", 12)`.
     pub(crate) text: String,
 }
 
-/// Each value as a module would write it, or `None` if the module cannot read it.
-pub(crate) type Rewritten = Vec<Option<Vec<u8>>>;
+/// Values that a module has decoded and encoded again, in the order of the request.
+#[derive(Default)]
+pub(crate) struct Rewritten(Vec<Option<Vec<u8>>>);
+
+impl Rewritten {
+    /// Parses a response with `count` values. Returns `None` if it is too short.
+    fn parse(response: &[u8], count: usize) -> Option<Self> {
+        let mut values = Vec::with_capacity(count);
+        let mut rest = response;
+        for _ in 0..count {
+            let (length, after_length) = rest.split_first_chunk()?;
+            let length = u32::from_le_bytes(*length);
+            if length == UNREADABLE {
+                values.push(None);
+                rest = after_length;
+            } else {
+                let (value, after_value) = after_length.split_at_checked(length as usize)?;
+                values.push(Some(value.to_vec()));
+                rest = after_value;
+            }
+        }
+        Some(Self(values))
+    }
+
+    /// Returns `None` if the module could not read this value.
+    pub(crate) fn get(&self, index: usize) -> Option<&[u8]> {
+        self.0.get(index)?.as_deref()
+    }
+}
+
+/// One side of a comparison of rows: a module, and one of its collections.
+#[derive(Clone, Copy)]
+pub(crate) struct Side<'a> {
+    pub(crate) module: &'a Version<'a>,
+    pub(crate) collection: &'a Collection,
+}
+
+impl Side<'_> {
+    /// Like [`Version::rewrite`], for one value. Returns `None` if the module fails, or cannot read the value.
+    pub(crate) fn rewrite_one(self, value: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let rewritten = self.module.rewrite(self.collection, [value].into_iter())?;
+        Ok(rewritten.and_then(|Rewritten(mut values)| values.pop().flatten()))
+    }
+}
 
 impl<'a> Version<'a> {
     pub(crate) fn new(
@@ -50,12 +102,14 @@ impl<'a> Version<'a> {
         let mut this = Self { modules, hash, limits, is_described: false, description };
         let response = this.ask(Export::Apply, DESCRIBE_TYPES, &[])?.unwrap_or_default();
         if let Ok(description) = serde_json::from_slice(&response) {
-            (this.is_described, this.description) = (true, description);
+            this.is_described = true;
+            this.description = description;
         }
         Ok(this)
     }
 
-    /// Decodes values of a collection, and encodes them again. Returns `None` if the module fails.
+    /// Lets the module decode values of a collection, upgrade them, and encode them again. Returns `None` if the
+    /// module fails.
     pub(crate) fn rewrite<'v>(
         &self,
         collection: &Collection,
@@ -64,7 +118,7 @@ impl<'a> Version<'a> {
         self.rewrite_with(REWRITE_VALUES, collection, values)
     }
 
-    /// As [`Version::rewrite`], but runs no upgrade. So the result shows what an upgrade would get.
+    /// Like [`Version::rewrite`], but each row keeps its version. So the result shows what an upgrade gets as input.
     pub(crate) fn rewrite_in_own_version<'v>(
         &self,
         collection: &Collection,
@@ -80,7 +134,8 @@ impl<'a> Version<'a> {
         collection: &Collection,
         values: impl Iterator<Item = &'v [u8]>,
     ) -> Result<Option<Rewritten>, Fault> {
-        let (mut body, mut count) = (self.position(collection), 0);
+        let mut body = self.encoded_position(collection);
+        let mut count = 0;
         for value in values {
             // A value has at most 8 MiB.
             body.extend((value.len() as u32).to_le_bytes());
@@ -88,57 +143,40 @@ impl<'a> Version<'a> {
             count += 1;
         }
         let response = self.ask(Export::Apply, tag, &body)?.unwrap_or_default();
-        let mut rest = &response[..];
-        let mut next = || {
-            let (length, after) = rest.split_first_chunk()?;
-            let (value, after) = match u32::from_le_bytes(*length) {
-                u32::MAX => (None, after),
-                length => after.split_at_checked(length as usize).map(|it| (Some(it.0), it.1))?,
-            };
-            rest = after;
-            Some(value.map(<[u8]>::to_vec))
-        };
-        Ok((0..count).map(|_| next()).collect())
+        Ok(Rewritten::parse(&response, count))
     }
 
-    /// As [`Version::rewrite`]. Returns `None` if the module cannot read the value.
-    pub(crate) fn rewrite_one(
-        &self,
-        collection: &Collection,
-        value: &[u8],
-    ) -> Result<Option<Vec<u8>>, Fault> {
-        Ok(self.rewrite(collection, [value].into_iter())?.and_then(|mut values| values.pop()?))
-    }
-
-    /// `key` follows the prefix of the collection's rows. Returns `None` if the module cannot decode it.
+    /// Lets the module decode a [`Collection::row_key`]. Returns `None` if it cannot.
     pub(crate) fn show_key(
         &self,
         collection: &Collection,
         key: &[u8],
     ) -> Result<Option<ShownKey>, Fault> {
-        let body = [&self.position(collection), key].concat();
+        let body = [&self.encoded_position(collection), key].concat();
         let response = self.ask(Export::Apply, SHOW_KEY, &body)?.unwrap_or_default();
         let response = String::from_utf8_lossy(&response);
         let parts = response.split_once('\0');
         Ok(parts.map(|(types, text)| ShownKey { types: types.into(), text: text.into() }))
     }
 
-    /// Returns true if the module says at a preparation that it has this index.
+    /// Returns true if the module lists this index when it is asked to describe its indexes.
     pub(crate) fn has_index(&self, name: &str) -> Result<bool, Fault> {
         let listed = self.ask(Export::Prepare, tag::DESCRIBE, &[])?.unwrap_or_default();
-        // Each of the table's name and the index's name ends with these two bytes.
+        // The list has the name of a table and then that of its index. Each name ends with these two bytes.
         let wanted = [b"\0\x01", name.as_bytes(), b"\0\x01"].concat();
         Ok(listed.windows(wanted.len()).any(|window| window == wanted))
     }
 
-    /// Runs the check of the data on one entry. Returns `None` if the module has no such check.
+    /// Runs the module's check of its data on a state with only this entry. Returns `None` if the module has no such check.
     pub(crate) fn check_entry(&self, entry: Entry) -> Result<Option<DataCheck>, Fault> {
         let state = Arc::new(InMemoryState([entry].into()));
-        // The entry has no index entries beside it. Release 0.1.1 traps at the first tag, and checks none.
+        // The entry's index entries are missing, so first ask for the check that ignores indexes. A module of release
+        // 0.1.1 traps at that request, but its ordinary check ignores indexes too.
         for is_unprepared in [true, false] {
             let mut check = DataCheck { is_unprepared, ..DataCheck::default() };
             let context = CallContext::new(state.clone(), Access::Reads, self.limits.clone());
-            if let outcome @ Ok(_) = self.call(Export::CheckData, &check.input(), context)? {
+            let outcome = self.call(Export::CheckData, &check.input(), context)?;
+            if outcome.is_ok() {
                 check.add(outcome);
                 return Ok(Some(check));
             }
@@ -146,10 +184,14 @@ impl<'a> Version<'a> {
         Ok(None)
     }
 
-    fn position(&self, collection: &Collection) -> Vec<u8> {
-        let position =
-            self.description.collections.iter().position(|it| std::ptr::eq(it, collection));
-        position.map_or(u32::MAX, |position| position as u32).to_le_bytes().to_vec()
+    /// A request names a collection by its position in the module's description.
+    fn encoded_position(&self, collection: &Collection) -> Vec<u8> {
+        let mut collections = self.description.collections.iter();
+        let position = match collections.position(|own| std::ptr::eq(own, collection)) {
+            Some(position) => position as u32,
+            None => u32::MAX,
+        };
+        position.to_le_bytes().to_vec()
     }
 
     /// Calls the module over empty data. Returns `None` if the call fails.

@@ -1,13 +1,18 @@
 //! Positions of commands in the sequence of an HTTP client.
+//!
+//! An HTTP client has no session. Instead, it can choose a random id for a *sequence*, and number its
+//! commands. The cluster recognises a retry by the id and the number, and can execute the commands in
+//! order. The node that receives the HTTP request forwards each command to the leader with its position.
 
 use crate::{DecodeError, EncodeError, Version, frame::read_header, wire::FrameWriter};
 
 /// Position of a command among those of its sender. Unlike a session, a sequence needs no request to begin, and no
 /// keep-alives.
 ///
-/// Tag 14 puts a position before the frame of a [`KeyedCommand`](super::ClientMessage::KeyedCommand), or of a
-/// [user's command](super::UserMessage::Command). Nodes send it only at core level 7, so it needs no
-/// [`Revision`](super::Revision).
+/// A frame with tag 14 has a position, followed by the whole frame of a
+/// [`KeyedCommand`](super::ClientMessage::KeyedCommand) or of a [user's command](super::UserMessage::Command). Nodes
+/// send it only from core level 7 on, which shows that all nodes understand it. So it needs no
+/// [`Revision`](super::Revision) of the protocol.
 ///
 /// ```
 /// use quorate_protocol::v2::SequencePosition;
@@ -26,41 +31,48 @@ use crate::{DecodeError, EncodeError, Version, frame::read_header, wire::FrameWr
 pub struct SequencePosition {
     /// Random id of the sequence.
     pub sequence: [u8; 16],
-    /// Number of the command, from 1. Numbers may be left out.
+    /// Number of the command, from 1. The sender may skip numbers.
     pub number: u64,
-    /// Smallest number that the sender still waits for. The cluster forgets the responses below it, and executes no
-    /// such command.
+    /// Smallest number that the sender still waits for. The cluster forgets the responses to commands with smaller
+    /// numbers, and no longer executes such commands.
     pub lowest_pending: u64,
-    /// Number of the command that must be executed first, or 0 if the sender waits for none. Commands with this field
-    /// are executed in the order of their numbers.
+    /// `None` if the order does not matter. Otherwise the command is executed in the order of the numbers, and only
+    /// after the command with this number. `Some(0)` means that it need not wait for an earlier command.
     pub after: Option<u64>,
     /// True if the idempotency key identifies the command. Otherwise the number does, and the key is ignored.
     pub has_key: bool,
 }
 
 const TAG: u8 = 14;
+
+/// Flag: `after` is set.
 const IS_ORDERED: u8 = 1;
+/// Flag: `has_key` is true.
 const HAS_KEY: u8 = 2;
+const KNOWN_FLAGS: u8 = IS_ORDERED | HAS_KEY;
 
 impl SequencePosition {
     /// Length of [`SequencePosition::to_bytes`].
     pub const BYTES: usize = 41;
 
-    /// Decodes a frame with tag 14. Also returns the frame of its command.
+    /// Decodes a frame with tag 14. Returns the position, and the frame of the command that follows it.
     ///
     /// # Errors
-    /// The frame has another tag, or no valid position.
+    /// The frame has a different tag, or no valid position.
     pub fn decode(frame: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let (tag, mut reader) = read_header(frame, Version::V2)?;
         if tag != TAG {
             return Err(DecodeError::UnknownTag { version: 2, tag });
         }
         let bytes = reader.array()?;
-        let unknown = DecodeError::UnknownValue { field: "flags of a position", value: bytes[0] };
-        Ok((Self::from_bytes(&bytes).ok_or(unknown)?, reader.rest()))
+        let Some(position) = Self::from_bytes(&bytes) else {
+            let flags = bytes[0];
+            return Err(DecodeError::UnknownValue { field: "flags of a position", value: flags });
+        };
+        Ok((position, reader.rest()))
     }
 
-    /// Puts the position before the frame of a command.
+    /// Returns a frame with tag 14: this position, followed by the frame `command`.
     ///
     /// # Errors
     /// The frame is too long.
@@ -71,28 +83,43 @@ impl SequencePosition {
         writer.finish()
     }
 
-    /// Returns the flags, the id, the number, the lowest pending number and `after`.
+    /// Returns the position as bytes: one byte of flags, the 16 bytes of the id, and then `number`, `lowest_pending`
+    /// and `after` as big-endian `u64`.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
+        let mut flags = 0;
+        if self.after.is_some() {
+            flags |= IS_ORDERED;
+        }
+        if self.has_key {
+            flags |= HAS_KEY;
+        }
         let mut bytes = [0; Self::BYTES];
-        bytes[0] = u8::from(self.after.is_some()) * IS_ORDERED + u8::from(self.has_key) * HAS_KEY;
+        bytes[0] = flags;
         bytes[1..17].copy_from_slice(&self.sequence);
-        let numbers = [self.number, self.lowest_pending, self.after.unwrap_or(0)];
-        bytes[17..].copy_from_slice(numbers.map(u64::to_be_bytes).as_flattened());
+        bytes[17..25].copy_from_slice(&self.number.to_be_bytes());
+        bytes[25..33].copy_from_slice(&self.lowest_pending.to_be_bytes());
+        bytes[33..41].copy_from_slice(&self.after.unwrap_or(0).to_be_bytes());
         bytes
     }
 
     /// Reads the result of [`SequencePosition::to_bytes`]. Returns `None` if a flag is unknown.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; Self::BYTES]) -> Option<Self> {
-        let (&flags, rest) = bytes.split_first()?;
-        let (&sequence, numbers) = rest.split_first_chunk()?;
-        let &[number, lowest_pending, after] = numbers.as_chunks().0 else { return None };
-        (flags <= IS_ORDERED + HAS_KEY).then(|| Self {
+        let flags = bytes[0];
+        if flags & !KNOWN_FLAGS != 0 {
+            return None;
+        }
+        let sequence = bytes[1..17].try_into().ok()?;
+        let number = u64::from_be_bytes(bytes[17..25].try_into().ok()?);
+        let lowest_pending = u64::from_be_bytes(bytes[25..33].try_into().ok()?);
+        let after = u64::from_be_bytes(bytes[33..41].try_into().ok()?);
+        let is_ordered = flags & IS_ORDERED != 0;
+        Some(Self {
             sequence,
-            number: u64::from_be_bytes(number),
-            lowest_pending: u64::from_be_bytes(lowest_pending),
-            after: (flags & IS_ORDERED != 0).then_some(u64::from_be_bytes(after)),
+            number,
+            lowest_pending,
+            after: if is_ordered { Some(after) } else { None },
             has_key: flags & HAS_KEY != 0,
         })
     }

@@ -126,7 +126,8 @@ fn check_server(name: &str, message: ServerMessage, hex: &str) {
 fn version_1_messages_have_the_bytes_of_zio_raft() {
     let golden = golden();
     let fixtures = golden["fixtures"].as_object().unwrap();
-    let (client, server) = (client_fixtures(), server_fixtures());
+    let client = client_fixtures();
+    let server = server_fixtures();
     assert_eq!(client.len() + server.len(), fixtures.len());
     for (name, message) in client {
         check_client(name, message, fixtures[name].as_str().unwrap());

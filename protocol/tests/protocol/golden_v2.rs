@@ -277,7 +277,8 @@ fn golden(direction: &str) -> serde_json::Map<String, Value> {
 
 #[test]
 fn version_2_client_messages_have_their_golden_bytes() {
-    let (golden, messages) = (golden("client"), client_messages());
+    let golden = golden("client");
+    let messages = client_messages();
     assert_eq!(messages.len(), golden.len());
     for (name, message) in messages {
         let hex = golden[name].as_str().unwrap();

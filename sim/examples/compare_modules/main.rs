@@ -19,8 +19,10 @@ fn main() -> Result<()> {
         bail!("usage: compare_modules SCRIPT OLD.wasm NEW.wasm");
     };
     let read = |path: &str| fs::read(path).with_context(|| format!("read {path}"));
-    let (old_code, new_code) = (read(old)?, read(new)?);
-    let (old_shape, new_shape) = (Shape::read(&old_code)?, Shape::read(&new_code)?);
+    let old_code = read(old)?;
+    let new_code = read(new)?;
+    let old_shape = Shape::read(&old_code)?;
+    let new_shape = Shape::read(&new_code)?;
     if old_shape != new_shape {
         bail!("the modules differ\n {old}\n{old_shape}\n {new}\n{new_shape}");
     }

@@ -131,7 +131,8 @@ impl SimMachine {
         let Some(client) = self.client(session)? else {
             return Ok(Err(Failure::NoSession));
         };
-        let (id, command) = (client.last_id, client.last_command);
+        let id = client.last_id;
+        let command = client.last_command;
         let calls_before = self.calls;
         let result = self.send(session, id, &command)?;
         if self.calls != calls_before {
@@ -236,7 +237,8 @@ impl SimMachine {
         let Some(client) = self.client(session)? else {
             return Ok(Err(Failure::NoSession));
         };
-        let (session, generation) = (protocol_id(session), client.generation);
+        let session = protocol_id(session);
+        let generation = client.generation;
         let expire = Operation::ExpireSession { session, generation };
         let without_module = [Skip { position: 0, scope: SkipScope::Module }];
         let mut done = match end {

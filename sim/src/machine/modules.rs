@@ -1,4 +1,7 @@
-//! Activates modules: the first one, upgrades, and dry runs of migrations.
+//! Activates modules in the simulator: the first one, upgrades, and dry runs of migrations.
+//!
+//! It applies the same log entries as a cluster does. One thing differs: a cluster checks for lost data
+//! on a copy before the activation. The simulator activates first, and goes back if the check fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,8 +32,9 @@ use crate::native::manifest_of;
 use crate::recorder::InstanceMode;
 use crate::services::STARTING;
 
-/// Further chunks of a module share the last entry. The time and the random numbers of a test depend on the number of
-/// entries, and should not change when a new library makes a large module a little larger.
+/// An upload takes at most this many entries, and the last one gets all remaining chunks. The time and
+/// the random numbers of a test depend on the number of entries. They should not change when a new
+/// library makes a large module a little larger.
 const UPLOAD_ENTRIES_MAX: u32 = 10;
 
 impl SimMachine {
@@ -126,20 +130,22 @@ impl SimMachine {
 
     fn try_upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let before = Arc::clone(&self.state);
-        let is_stored = before.0.contains_key(&keys::module(hash_of(code)));
-        let clients = self.clients.clone();
+        let was_stored = before.0.contains_key(&keys::module(hash_of(code)));
+        let clients_before = self.clients.clone();
         self.written = Some(BTreeSet::new());
         let activated = self.activate(code, argument);
         let written = self.written.take().unwrap_or_default();
         let Err(error) = activated else {
             let checked = self.compare_data(&before, hash_of(code), &written);
             if let Err(StartError::LosesData(_)) = checked {
-                // A cluster tries the activation on a copy.
-                (self.state, self.clients) = (before, clients);
+                // A cluster would have found this on a copy, and changed nothing.
+                self.state = before;
+                self.clients = clients_before;
             }
             return checked;
         };
-        if !is_stored {
+        // The activation has failed. Apart from the upload, the state must be as before.
+        if !was_stored {
             let hash = hash_of(code);
             self.apply(Operation::RemoveModule { hash })?;
         }
@@ -151,7 +157,7 @@ impl SimMachine {
         Err(error)
     }
 
-    /// Lets later upgrades lose or reinterpret the data at `place`, such as `"cards.remark"`, as
+    /// Lets later upgrades lose or reinterpret the data at the field path `place`, such as `"cards.remark"`, as
     /// `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.accepted.push(place.to_owned());
@@ -175,29 +181,40 @@ impl SimMachine {
             goes_on: &|_| true,
         };
         let compared = match self.decode_data()? {
-            DataCheck { error: Some(error), next, has_trapped, .. } => {
-                let row = if has_trapped { upgrade.trapping_row(&next)? } else { None };
-                let row = row.map(|row| format!(", {row}")).unwrap_or_default();
-                Err(format!("{error}{row}\n  hint: {}", upgrade.unreadable_hint()?))
+            DataCheck { error: Some(mut error), next, has_trapped, .. } => {
+                if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
+                    error = format!("{error}, {row}");
+                }
+                Err(format!("{error}\n  hint: {}", upgrade.unreadable_hint()?))
             }
             _ => Ok(upgrade.compare()?),
         };
-        // A module of an earlier release may trap at these calls.
+        // A module of an earlier release may trap at these calls. Its notes must not reach the test.
         self.library.take_notes();
         let changes = compared.map_err(Problem::UnreadableData)?.changes;
         let refused = changes.iter().filter(|change| !self.accepted.contains(&change.place));
-        let lines: String = refused.map(|it| format!("\n  {it}\n    {}", it.remedy)).collect();
+        let lines: String =
+            refused.map(|change| format!("\n  {change}\n    {}", change.remedy)).collect();
         if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
     }
 
     /// Lets the active module decode its data, as a dry run does.
     fn decode_data(&self) -> Result<DataCheck, Problem> {
         let mut check = DataCheck::default();
-        let (export, fuel) = (Export::CheckData, self.limits.module.fuel_per_command);
+        let fuel = self.limits.module.fuel_per_command;
         loop {
-            let (library, mode, input) = (&self.library, InstanceMode::Fresh, check.input());
-            let call = self.record_call(library, mode, export, &input, fuel, Access::Reads)?.pop();
-            let outcome = call.map_or(Err(Trap::NoSuchExport), |call| call.outcome);
+            let mut calls = self.record_call(
+                &self.library,
+                InstanceMode::Fresh,
+                Export::CheckData,
+                &check.input(),
+                fuel,
+                Access::Reads,
+            )?;
+            let outcome = match calls.pop() {
+                Some(call) => call.outcome,
+                None => Err(Trap::NoSuchExport),
+            };
             // A module may leave out the check.
             if outcome == Err(Trap::NoSuchExport) || !check.add(outcome) {
                 return Ok(check);
@@ -205,6 +222,7 @@ impl SimMachine {
         }
     }
 
+    /// Uploads a module, activates it, and runs all steps of its migration.
     fn activate(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let hash = hash_of(code);
         let expected = query::active_module(&*self.state)?.map(|active| active.hash);
@@ -212,9 +230,15 @@ impl SimMachine {
             // The module is already active. A cluster proposes nothing then.
             return Ok(());
         }
+        self.admit(hash, code)?;
+        self.upload(hash, code)?;
+        self.run_activation(expected, hash, argument)
+    }
+
+    /// Fails if a node would refuse the module.
+    fn admit(&self, hash: ModuleHash, code: &[u8]) -> Result<(), StartError> {
         let bytes_max = self.limits.module.module_bytes_max;
         if code.len() as u64 > bytes_max {
-            // A node would refuse the upload.
             let why = NotActivated::Rejected(ModuleRejection {
                 code: "module-too-large",
                 detail: format!(
@@ -227,6 +251,10 @@ impl SimMachine {
         if let Err(rejected) = self.library.load(hash, code, &self.limits.module)? {
             return Err(not_activated(NotActivated::Rejected(rejected), "", None));
         }
+        Ok(())
+    }
+
+    fn upload(&mut self, hash: ModuleHash, code: &[u8]) -> Result<(), StartError> {
         let chunks: Vec<&[u8]> = match code {
             [] => vec![code],
             code => code.chunks(CHUNK_BYTES_MAX).collect(),
@@ -246,6 +274,16 @@ impl SimMachine {
                 other => return Err(clients::unexpected("a chunk", &other).into()),
             }
         }
+        Ok(())
+    }
+
+    /// `expected` is the module that is active now.
+    fn run_activation(
+        &mut self,
+        expected: Option<ModuleHash>,
+        hash: ModuleHash,
+        argument: &[u8],
+    ) -> Result<(), StartError> {
         let hook = match expected {
             None => "quorate_init",
             Some(_) => "the migration",
@@ -300,7 +338,9 @@ impl SimMachine {
         };
         let fuel = self.limits.module.fuel_per_command;
         let versions = versions.map(u32::to_le_bytes).concat();
-        let (mut kind, mut fields) = (tag::MIGRATE, Vec::new());
+        let mut kind = tag::MIGRATE;
+        // From the second step on, the input also has the number and the cursor of the step.
+        let mut fields = Vec::new();
         for number in 1_u32..=MIGRATION_STEPS_MAX {
             let input = header.input(kind, |input| {
                 input.extend_from_slice(&versions);

@@ -15,7 +15,8 @@ impl SimMachine {
     /// As [`SimMachine::command`]. The inner error is [`Failure::forbidden`] if the command is closed to
     /// users.
     pub fn command_as(&mut self, user: &User, payload: &[u8]) -> SimResult<Vec<u8>> {
-        let (user, payload) = (json_of(user)?, payload.to_vec());
+        let user = json_of(user)?;
+        let payload = payload.to_vec();
         let result = self.keyed_command(|header| Operation::UserCommand { header, user, payload });
         Ok(result?.map_err(for_user))
     }

@@ -1,4 +1,5 @@
-//! JSON that keeps all digits of its integers. `serde_json::Value` rounds those beyond 64 bits.
+//! A JSON value that keeps all digits of its integers. Scripts compare answers with it, because
+//! `serde_json::Value` rounds integers beyond 64 bits, and would hide a difference.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +12,7 @@ use serde_json::value::RawValue;
 pub(super) enum ExactJson {
     /// The digits of an integer beyond 64 bits.
     LongInteger(String),
+    /// Null, a boolean, a string, or any other number.
     Scalar(Value),
     List(Vec<Self>),
     Object(BTreeMap<String, Self>),
@@ -25,16 +27,18 @@ impl<'de> Deserialize<'de> for ExactJson {
         let raw = Box::<RawValue>::deserialize(deserializer)?;
         let text = raw.get();
         let is_integer = || text.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
-        // This also limits the depth of the recursion.
-        match serde_json::from_str(text).map_err(de::Error::custom)? {
+        // Parsing a `Value` first also limits the depth of the recursion.
+        let rounded: Value = serde_json::from_str(text).map_err(de::Error::custom)?;
+        let exact = match rounded {
             Value::Array(_) => serde_json::from_str(text).map(Self::List),
             Value::Object(_) => serde_json::from_str(text).map(Self::Object),
+            // serde_json makes a float of an integer that is too long, and of `-0`.
             Value::Number(number) if number.is_f64() && is_integer() && text != "-0" => {
                 Ok(Self::LongInteger(text.to_owned()))
             }
             scalar => Ok(Self::Scalar(scalar)),
-        }
-        .map_err(de::Error::custom)
+        };
+        exact.map_err(de::Error::custom)
     }
 }
 
@@ -64,8 +68,10 @@ impl fmt::Display for ExactJson {
                 write!(f, "[{}]", items.iter().map(Self::to_string).collect::<Vec<_>>().join(","))
             }
             Self::Object(fields) => {
-                let fields =
-                    fields.iter().map(|(name, it)| format!("{}:{it}", Value::from(&**name)));
+                let fields = fields.iter().map(|(name, value)| {
+                    let quoted_name = Value::from(name.as_str());
+                    format!("{quoted_name}:{value}")
+                });
                 write!(f, "{{{}}}", fields.collect::<Vec<_>>().join(","))
             }
         }

@@ -177,7 +177,11 @@ impl From<ScriptUser> for User {
         match user {
             ScriptUser::Id(id) => Self::new(id),
             ScriptUser::WithClaims { id, claims } => {
-                claims.into_iter().fold(Self::new(id), |user, (name, it)| user.with_claim(name, it))
+                let mut user = Self::new(id);
+                for (name, value) in claims {
+                    user = user.with_claim(name, value);
+                }
+                user
             }
         }
     }

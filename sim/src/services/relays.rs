@@ -1,15 +1,24 @@
-//! Two relays, and the network between them and the partitions.
+//! Two competing relays, and an unreliable network between them and the partitions.
+//!
+//! A relay carries the messages of a pair of partitions in *rounds* of requests, which a [`Courier`]
+//! directs. [`Relays::step`] interleaves the rounds of both relays at random, and loses, repeats and
+//! delays their requests. [`Relays::finish`] delivers all remaining messages without faults.
 
 use std::collections::BTreeMap;
 
 use quorate_guest::__private::protocol::{OutboxStatus, Query};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
 
-use super::Clusters;
+use super::clusters::Clusters;
 use crate::failure::Failure;
 
 /// Handlers may send further messages, so [`Relays::finish`] needs several passes.
 const PASSES_MAX: u32 = 10_000;
+const RELAYS: usize = 2;
+/// The chance that a step lets a late request arrive, in percent.
+const LATE_ARRIVAL_PERCENT: u32 = 10;
+/// The chance that a step looks for waiting messages although rounds are running, in percent.
+const POLL_PERCENT: u32 = 20;
 
 /// The percentages of a relay's requests that go wrong in [`Services::run`](crate::Services::run). The default is 10 for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,33 +37,54 @@ impl Default for Faults {
     }
 }
 
-/// The number of a relay, and one of its pairs.
-type CourierId = (usize, PairId);
+/// Each relay has a courier for each pair.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct CourierId {
+    relay: usize,
+    pair: PairId,
+}
+
+/// A round that has begun and not ended.
+#[derive(Debug)]
+struct Round {
+    courier: CourierId,
+    next_request: Request,
+}
 
 #[derive(Debug)]
 pub(super) struct Relays {
     pub(super) faults: Faults,
+    /// The state of the random number generator.
     random: u64,
     couriers: BTreeMap<CourierId, Courier>,
-    /// The next request of each running round.
-    rounds: Vec<(CourierId, Request)>,
-    /// Requests for whose answer no relay waits.
+    rounds: Vec<Round>,
+    /// Delayed and repeated requests that are still in the network. No relay waits for their answers.
     late: Vec<Request>,
 }
 
 impl Relays {
     pub(super) fn new(seed: u64) -> Self {
-        let (couriers, rounds, late) = Default::default();
-        Self { faults: Faults::default(), random: seed, couriers, rounds, late }
+        Self {
+            faults: Faults::default(),
+            random: seed,
+            couriers: BTreeMap::new(),
+            rounds: Vec::new(),
+            late: Vec::new(),
+        }
     }
 
-    /// Forgets what the relays know of the services.
+    /// Restarts both relays, so that they learn the current list of services.
     pub(super) fn restart(&mut self) {
-        self.late.extend(self.rounds.drain(..).map(|(_, request)| request));
+        self.abandon_rounds();
         self.couriers.clear();
     }
 
-    /// SplitMix64.
+    /// Ends all rounds. Their requests may still arrive later.
+    fn abandon_rounds(&mut self) {
+        self.late.extend(self.rounds.drain(..).map(|round| round.next_request));
+    }
+
+    /// Returns the next number of the generator SplitMix64.
     pub(super) fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -70,78 +100,88 @@ impl Relays {
         self.below(100) < percent as usize
     }
 
-    /// Sends one request.
+    /// Sends one request: a late one, a poll, or the next one of a round.
     pub(super) fn step(&mut self, clusters: &mut Clusters) {
-        if !self.late.is_empty() && self.happens(10) {
-            let at = self.below(self.late.len());
-            outcome(clusters, &self.late.swap_remove(at));
-        } else if self.rounds.is_empty() || self.happens(20) {
+        if !self.late.is_empty() && self.happens(LATE_ARRIVAL_PERCENT) {
+            let index = self.below(self.late.len());
+            execute(clusters, &self.late.swap_remove(index));
+        } else if self.rounds.is_empty() || self.happens(POLL_PERCENT) {
             self.poll(clusters);
         } else {
-            let at = self.below(self.rounds.len());
-            let (id, request) = self.rounds.swap_remove(at);
-            self.transmit(clusters, id, request);
+            let index = self.below(self.rounds.len());
+            let round = self.rounds.swap_remove(index);
+            self.transmit(clusters, round);
         }
     }
 
-    /// Lets a relay look at a sender, and begin rounds for its waiting messages.
+    /// Lets a random relay look at a random sender, and begin rounds for its waiting messages.
     fn poll(&mut self, clusters: &mut Clusters) {
-        let (relay, at) = (self.below(2), self.below(clusters.0.len().max(1)));
-        let Some(from) = clusters.0.keys().nth(at).cloned() else { return };
+        let relay = self.below(RELAYS);
+        let index = self.below(clusters.total().max(1));
+        let Some(from) = clusters.nth_place(index) else { return };
         let status: OutboxStatus = clusters.ask(&from, &Query::Outbox(())).unwrap_or_default();
         for pair in status.pairs.iter().filter(|pair| pair.waiting > 0) {
-            let id = (relay, PairId::new(&from, pair));
-            if self.rounds.iter().all(|(running, _)| *running != id) {
-                let request = self.courier(clusters, &id).start();
-                self.rounds.push((id, request));
+            let courier = CourierId { relay, pair: PairId::new(&from, pair) };
+            let is_running = self.rounds.iter().any(|round| round.courier == courier);
+            if !is_running {
+                let next_request = self.courier(clusters, &courier).start();
+                self.rounds.push(Round { courier, next_request });
             }
         }
     }
 
-    fn transmit(&mut self, clusters: &mut Clusters, id: CourierId, request: Request) {
+    /// Sends the next request of a round, with faults. The round continues only if the answer arrives.
+    fn transmit(&mut self, clusters: &mut Clusters, round: Round) {
+        let Round { courier, next_request: request } = round;
         if self.happens(self.faults.delayed) {
             self.late.push(request);
             return;
         }
+        // Half of the losses hit the request, and the other half its answer.
         let is_lost = self.happens(self.faults.lost);
         if is_lost && self.happens(50) {
             return;
         }
-        let outcome = outcome(clusters, &request);
+        let outcome = execute(clusters, &request);
         if self.happens(self.faults.repeated) {
             self.late.push(request);
         }
-        if !is_lost && let Step::Send(next) = self.courier(clusters, &id).next(outcome) {
-            self.rounds.push((id, next));
+        if is_lost {
+            return;
+        }
+        if let Step::Send(next_request) = self.courier(clusters, &courier).next(outcome) {
+            self.rounds.push(Round { courier, next_request });
         }
     }
 
-    /// Runs rounds without faults until no message moves, and no request is on its way.
+    /// Runs rounds without faults until no message moves, and no request is in the network.
     #[track_caller]
     pub(super) fn finish(&mut self, clusters: &mut Clusters) {
-        self.late.extend(self.rounds.drain(..).map(|(_, request)| request));
+        self.abandon_rounds();
         for _ in 0..PASSES_MAX {
-            let mut has_moved = !self.late.is_empty();
-            for pair in to_check(&clusters.outboxes(), &clusters.ask_all(&Query::Inbox(()))) {
-                has_moved |= self.round(clusters, pair) > 0;
+            let mut needs_another_pass = !self.late.is_empty();
+            for pair in to_check(&clusters.outboxes(), &clusters.inboxes()) {
+                if self.run_round(clusters, pair) > 0 {
+                    needs_another_pass = true;
+                }
             }
-            if !has_moved {
+            if !needs_another_pass {
                 return;
             }
             for request in self.late.drain(..) {
-                outcome(clusters, &request);
+                execute(clusters, &request);
             }
         }
         panic!("the messages do not end");
     }
 
-    /// Returns the number of messages that have left the pair.
+    /// Runs a whole round without faults. Returns the number of messages that have left the pair.
     #[track_caller]
-    fn round(&mut self, clusters: &mut Clusters, pair: PairId) -> u64 {
-        let courier = self.courier(clusters, &(0, pair));
+    fn run_round(&mut self, clusters: &mut Clusters, pair: PairId) -> u64 {
+        let courier = self.courier(clusters, &CourierId { relay: 0, pair });
         let mut request = courier.start();
         loop {
-            match courier.next(outcome(clusters, &request)) {
+            match courier.next(execute(clusters, &request)) {
                 Step::Send(next) => request = next,
                 Step::Done { carried, .. } => return carried,
                 Step::Failed(why) => panic!("{} refuses the relay: {why}", request.to),
@@ -149,13 +189,15 @@ impl Relays {
         }
     }
 
+    /// Returns a courier, and creates it on its first use.
     fn courier(&mut self, clusters: &Clusters, id: &CourierId) -> &mut Courier {
-        let new = || Courier::new(id.1.clone(), clusters.count_of(id.1.receiver()));
-        self.couriers.entry(id.clone()).or_insert_with(new)
+        let create = || Courier::new(id.pair.clone(), clusters.count_of(id.pair.receiver()));
+        self.couriers.entry(id.clone()).or_insert_with(create)
     }
 }
 
-fn outcome(clusters: &mut Clusters, request: &Request) -> Outcome {
+/// Lets a request arrive at its partition.
+fn execute(clusters: &mut Clusters, request: &Request) -> Outcome {
     match clusters.send(request) {
         Ok(result) => Outcome::Success(result),
         Err(Failure::Error(error)) => Outcome::Error(error.message().into_owned()),

@@ -132,7 +132,8 @@ fn session_with_too_many_unacknowledged_requests_is_closed() {
 #[test]
 fn session_ends_after_its_timeout_unless_the_client_reconnects() {
     let (mut sim, alice) = start();
-    let (bob, eve) = (sim.session(&[]), sim.session(&[]));
+    let bob = sim.session(&[]);
+    let eve = sim.session(&[]);
     let first = sim.call(bob, Command::Random);
     for session in [bob, eve] {
         sim.disconnect(session);

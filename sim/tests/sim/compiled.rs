@@ -130,7 +130,8 @@ fn trap_in_a_migration_changes_no_data() {
     let mut sim = Sim::code(&wat("1", STORES, "")).unwrap();
     let session = sim.session(&[]);
     sim.call_bytes(session, b"").unwrap();
-    let (state, keys) = (sim.state(), sim.machine().snapshot().unwrap().len());
+    let state = sim.state();
+    let keys = sim.machine().snapshot().unwrap().len();
     assert_eq!(state[&b"key"[..]], [1]);
 
     let migrates = |body: &str| {

@@ -1,4 +1,7 @@
 //! Messages between services: order, refusals, stops, restores, and the place of a partition.
+//!
+//! A shop sends charges to billing. The amount of a charge decides what happens to it: see the
+//! constants. Each module keeps a journal of the amounts that it has handled.
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Peer, Sender, partition_of};
@@ -130,7 +133,7 @@ impl Corrected {
     }
 }
 
-/// A shop, and billing with one partition.
+/// A shop and billing, in one simulation.
 struct World {
     services: Services,
     shop: Service<Shop>,
@@ -149,15 +152,18 @@ impl World {
         Self { services, shop, billing }
     }
 
+    /// Sends a charge for each amount, and leaves them waiting.
     fn buy(&mut self, amounts: &[u64]) {
         self.services.of(&self.shop).buy("alice", amounts.to_vec()).unwrap();
     }
 
+    /// Sends a charge for each amount, and delivers all waiting messages.
     fn carry(&mut self, amounts: &[u64]) {
         self.buy(amounts);
         self.services.deliver().unwrap();
     }
 
+    /// Delivers all messages, and expects that a pair stops with this reason.
     #[track_caller]
     fn stops(&mut self, reason: &str) -> StoppedPair {
         let pair = *self.services.deliver().unwrap_err();
@@ -165,16 +171,19 @@ impl World {
         pair
     }
 
+    /// Returns the messages up to a number to the shop, as an operator does if billing is gone.
     fn return_without_receiver(&mut self, up_to: u64) {
         let give_up = json!({ "service": "billing", "partition": 1, "up-to": up_to, "without-receiver": true });
         let shop = self.services.partition(&self.shop, 1);
         command(shop, &json!({ "quorate.return": give_up })).unwrap();
     }
 
+    /// Returns the amounts that a partition of billing has accepted.
     fn charged(&mut self, partition: u32) -> Vec<u64> {
         amounts(self.services.partition(&self.billing, partition).charges())
     }
 
+    /// Returns the amounts that have come back to the shop.
     fn refunded(&mut self) -> Vec<u64> {
         amounts(self.services.of(&self.shop).refunds())
     }
@@ -183,7 +192,8 @@ impl World {
     fn correct(mut self, partition: u32) -> Vec<u64> {
         let upgrade = |sim: Sim<Billing>| sim.upgrade_to::<Corrected>(b"").unwrap();
         let billing = self.services.upgrade(self.billing, upgrade);
-        assert_eq!((self.services.deliver(), self.services.waiting()), (Ok(()), 0));
+        assert_eq!(self.services.deliver(), Ok(()));
+        assert_eq!(self.services.waiting(), 0);
         amounts(self.services.partition(&billing, partition).taken())
     }
 }
@@ -206,6 +216,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
     result.unwrap_err().code().unwrap()
 }
 
+/// Returns the command that sets the place of a partition of billing.
 fn place(partition: u32, count: u32) -> Value {
     json!({ "quorate.place": { "service": "billing", "partition": partition, "count": count } })
 }
@@ -244,11 +255,13 @@ fn batches_shrink_to_the_limits_of_both_sides() {
     let sent: Vec<_> = (1..=1300).filter(|cents| ![TRAPS, NO_REFUND].contains(cents)).collect();
     world.buy(&sent);
     let World { services, shop, billing } = &mut world;
-    services.partition(billing, 1).set_limits(|it| it.module.write_bytes_max = 64 << 10);
-    services.partition(shop, 1).set_limits(|it| it.module.write_bytes_max = 64 << 10);
+    services.partition(billing, 1).set_limits(|limits| limits.module.write_bytes_max = 64 << 10);
+    services.partition(shop, 1).set_limits(|limits| limits.module.write_bytes_max = 64 << 10);
     world.services.deliver().unwrap();
-    let (refused, taken): (Vec<_>, Vec<_>) = sent.iter().partition(|cents| *cents % DECLINED == 0);
-    assert_eq!((world.charged(1), world.refunded()), (taken, refused));
+    let (refused, taken): (Vec<u64>, Vec<u64>) =
+        sent.iter().partition(|cents| *cents % DECLINED == 0);
+    assert_eq!(world.charged(1), taken);
+    assert_eq!(world.refunded(), refused);
 }
 
 #[test]
@@ -266,7 +279,8 @@ fn refusal_is_sent_again_while_the_outbox_is_full() {
     let mut world = World::new(0);
     world.buy(&[RETRIED]);
     world.carry(&[2; 2999]);
-    assert_eq!((world.refunded(), world.charged(1).last()), (vec![RETRIED], Some(&1)));
+    assert_eq!(world.refunded(), [RETRIED]);
+    assert_eq!(world.charged(1).last(), Some(&1));
 }
 
 #[test]
@@ -284,12 +298,14 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     command(world.services.partition(&world.shop, 1), &json!({ "quorate.return": give_up }))
         .unwrap();
     world.carry(&[4]);
-    assert_eq!((world.refunded(), world.charged(1)), (vec![2], vec![3, 4]));
+    assert_eq!(world.refunded(), [2]);
+    assert_eq!(world.charged(1), [3, 4]);
 
     // The replacement is gone, too, before the sender has learned its count.
     world.services.restore(&shop);
     world.stops("billing now has 2 partitions");
-    let (stopped, mut services) = (world.services.back_up(&world.shop, 1), Services::new(0));
+    let stopped = world.services.back_up(&world.shop, 1);
+    let mut services = Services::new(0);
     let shop = services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
@@ -314,7 +330,8 @@ fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
         assert!(!pair.reason.contains("restored"), "{pair}");
         world.services.resume(&pair).unwrap();
         world.carry(&[6]);
-        assert_eq!((world.charged(1), &world.refunded()[..]), (vec![1, 2, 3, 6], refunded));
+        assert_eq!(world.charged(1), [1, 2, 3, 6]);
+        assert_eq!(world.refunded(), refunded);
     }
 }
 
@@ -333,7 +350,8 @@ fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
     world.stops("the messages 2 to 3 were given up");
     world.services.resume(&pair).unwrap();
     world.carry(&[]);
-    assert_eq!((world.charged(1), world.refunded()), (vec![1, 2, 3, 4], vec![2, 3]));
+    assert_eq!(world.charged(1), [1, 2, 3, 4]);
+    assert_eq!(world.refunded(), [2, 3]);
 }
 
 #[test]
@@ -343,7 +361,8 @@ fn relay_that_lacks_the_receiver_keeps_the_stop_after_a_restore() {
     world.carry(&[1]);
     world.services.restore(&empty);
     world.stops("the receiver was restored");
-    let (stopped, mut services) = (world.services.back_up(&world.shop, 1), Services::new(0));
+    let stopped = world.services.back_up(&world.shop, 1);
+    let mut services = Services::new(0);
     services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     let pair = services.deliver().unwrap_err();
@@ -357,8 +376,11 @@ fn trap_stops_only_its_pair_until_a_deployment() {
     world.buy(&[1, 2, TRAPS, 3]);
     world.services.of(&world.shop).buy("carol", vec![7]).unwrap();
     let pair = world.stops("billing 3 of 4 traps at message 3 (charge): trap panicked");
-    assert_eq!((pair.to.partition, pair.next, pair.waiting), (3, 3, 2));
-    assert_eq!((world.charged(3), world.charged(2)), (vec![1, 2], vec![7]));
+    assert_eq!(pair.to.partition, 3);
+    assert_eq!(pair.next, 3);
+    assert_eq!(pair.waiting, 2);
+    assert_eq!(world.charged(3), [1, 2]);
+    assert_eq!(world.charged(2), [7]);
     assert_eq!(world.correct(3), [1, 2, TRAPS, 3]);
 }
 
@@ -487,7 +509,8 @@ fn restored_sender_gets_its_refusals_again_or_stops() {
     world.carry(&[]);
     world.services.restore(&backup);
     world.carry(&[]);
-    assert_eq!((world.charged(1), world.refunded()), (vec![1], vec![DECLINED]));
+    assert_eq!(world.charged(1), [1]);
+    assert_eq!(world.refunded(), [DECLINED]);
     // With the next batch, the receiver forgets the refusal.
     world.carry(&[2]);
     world.services.restore(&backup);
@@ -503,8 +526,10 @@ fn status_shows_the_number_and_age_of_waiting_messages() {
     world.buy(&[3]);
     let shop = world.services.partition(&world.shop, 1);
     let pair = &query(shop, &json!({ "quorate.outbox": null }))["pairs"][1];
-    assert_eq!((&pair["service"], &pair["partition"]), (&json!("billing"), &json!(1)));
-    assert_eq!((&pair["waiting"], &pair["since"]), (&json!(2), &json!(sent)));
+    assert_eq!(pair["service"], json!("billing"));
+    assert_eq!(pair["partition"], json!(1));
+    assert_eq!(pair["waiting"], json!(2));
+    assert_eq!(pair["since"], json!(sent));
 }
 
 #[test]
@@ -518,14 +543,16 @@ fn only_the_relay_carries_messages() {
     let machine = shop.machine();
     assert!(machine.query(Some(relay), batch).unwrap().is_ok());
     assert!(machine.query(Some(other), batch).unwrap().unwrap_err().is_forbidden());
-    let (ann, status) = (&"ann".into(), br#"{"quorate.outbox":null}"#);
+    let ann = &"ann".into();
+    let status = br#"{"quorate.outbox":null}"#;
     assert!(machine.query(Some(other), status).unwrap().is_ok());
     assert!(machine.command_as(ann, route).unwrap().unwrap_err().is_forbidden());
     assert!(machine.query_as(ann, status).unwrap().unwrap_err().is_forbidden());
     assert!(machine.query_as_visitor(status).unwrap().is_err());
 
     let mut billing = Sim::native::<Corrected>();
-    let [relay, own] = ["relay", "courier"].map(|it| billing.session(&[("quorate.client", it)]));
+    let [relay, own] =
+        ["relay", "courier"].map(|name| billing.session(&[("quorate.client", name)]));
     assert!(billing.call_bytes(relay, route).unwrap_err().is_forbidden());
     assert!(billing.call_bytes(own, route).is_ok());
 }

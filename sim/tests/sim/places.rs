@@ -1,4 +1,4 @@
-//! Everything that a partition runs knows its place, and gives only keys that belong there.
+//! A partition knows its place in the service from `init` on, and generates only keys that it owns.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
 const OPENED: Set<String> = Set::new("opened");
 const OPENING: Timers<()> = Timers::new("opening");
 
+/// Opens the accounts whose names belong to this partition.
 fn open(cx: &mut Context<Club>) -> Result<()> {
     for name in NAMES {
         if cx.owns(name)? {
@@ -58,6 +59,7 @@ fn start(argument: &str) -> Sim<Club> {
     Sim::builder().argument(argument).native().unwrap()
 }
 
+/// Tries to make a running cluster the first of two partitions.
 fn become_partition(sim: &mut Sim<Club>) -> Result<Vec<u8>, Failure> {
     let command = br#"{"quorate.place":{"service":"club","partition":1,"count":2}}"#;
     sim.machine().command_without_session(command).unwrap()

@@ -89,7 +89,8 @@ fn data_is_migrated_to_the_next_version_and_back() {
 #[test]
 fn failed_migration_names_the_reason_and_changes_nothing() {
     let mut sim = noted();
-    let (state, snapshot) = (sim.state(), sim.machine().snapshot().unwrap());
+    let state = sim.state();
+    let snapshot = sim.machine().snapshot().unwrap();
 
     let failed = sim.upgrade_to::<Refuses>(b"").unwrap_err();
     assert_eq!(

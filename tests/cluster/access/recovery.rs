@@ -1,4 +1,6 @@
-//! The list of clients when nodes fail, join, are restored, or have an older release.
+//! Tests the replicated list of clients when nodes fail, lose their data, are restored, or run an older release.
+//!
+//! The setup and most helpers are in `access.rs`.
 
 use std::fs;
 
@@ -9,7 +11,8 @@ use quorate_tests::{
 
 use super::*;
 
-/// Waits until a node judges tokens. Until then, it must neither admit nor refuse anybody.
+/// Waits until a node can check tokens, and returns [`ADMITTED`] or [`REFUSED`] for an identity. Until then, the
+/// node must answer with 503 or not at all.
 async fn first_verdict(cluster: &Cluster, node: NodeId, identity: &str) -> u16 {
     let header = authorization(cluster, identity);
     let verdict = async {
@@ -23,6 +26,7 @@ async fn first_verdict(cluster: &Cluster, node: NodeId, identity: &str) -> u16 {
     timeout(DEADLINE, verdict).await.unwrap()
 }
 
+/// Stops a node, calls `change`, starts the node, and waits until it can check tokens.
 async fn restart(cluster: &mut Cluster, node: NodeId, change: impl FnOnce(&Cluster)) {
     cluster.stop_node(node).await.unwrap();
     change(cluster);
@@ -39,8 +43,10 @@ async fn confirmed_change_outlives_a_crash_without_a_majority() {
     for node in cluster.ids() {
         cluster.kill_node(node).unwrap();
     }
+
+    // Each node starts alone, so it can know the changes only from its own disk.
     for (node, identity, expected) in
-        [(1, "keys/billing", 401), (2, "shop", 404), (3, "keys/billing", 401)]
+        [(1, "keys/billing", REFUSED), (2, "shop", ADMITTED), (3, "keys/billing", REFUSED)]
     {
         let node = NodeId(node);
         cluster.restart_node(node).unwrap();
@@ -55,7 +61,10 @@ async fn node_without_its_data_sends_clients_of_the_list_elsewhere() {
     let mut cluster = start(3).await;
     succeeded(run(&cluster, "access add shop --out shop"));
     let wiped = cluster.follower().await.unwrap();
-    restart(&mut cluster, wiped, |it| fs::remove_dir_all(it.data_dir(wiped)).unwrap()).await;
+    restart(&mut cluster, wiped, |cluster| fs::remove_dir_all(cluster.data_dir(wiped)).unwrap())
+        .await;
+
+    // The node has lost the list. It answers 503, so that the client tries another node, and it confirms no change.
     assert_eq!(http_status(&cluster, wiped, &authorization(&cluster, "shop")).await, Some(503));
     let output = run(&cluster, "access revoke billing --timeout 3s");
     assert_fails(&output, 5, &[&format!("\n  node {wiped} (")]);
@@ -69,16 +78,22 @@ async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let down = cluster.follower().await.unwrap();
     cluster.kill_node(down).unwrap();
+
+    // Each change reports that exactly this node has not confirmed it.
     let named = format!("\n  node {down} ({}): ", cluster.admin_address(down));
-    let (add, revoke) = ("access add shop --out shop", "access revoke billing");
+    let add = "access add shop --out shop";
+    let revoke = "access revoke billing";
     for line in [add, revoke, revoke] {
         let output = run(&cluster, &format!("{line} --timeout 5s"));
         assert_fails(&output, 5, &["access-unconfirmed", &named]);
         assert_eq!(String::from_utf8_lossy(&output.stderr).matches("\n  node ").count(), 1);
     }
+
+    // Write until the changes have left the log, so that the node can get them only from a snapshot.
     let leader = cluster.wait_for_leader().await.unwrap();
     let revoked_at = cluster.status(leader).await.unwrap().applied_index;
-    let (shop, value) = (client(&cluster, "shop").connect().await.unwrap(), "x".repeat(8 << 10));
+    let shop = client(&cluster, "shop").connect().await.unwrap();
+    let value = "x".repeat(8 << 10);
     wait_until("the revocation is purged from the log", async || {
         for _ in 0..200 {
             shop.call_bytes(kv::set("a", &value)).await.unwrap();
@@ -88,6 +103,7 @@ async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
     })
     .await;
 
+    // Once the node is back, the same commands succeed.
     cluster.restart_node(down).unwrap();
     assert_eq!(succeeded(run(&cluster, revoke)), "revoked on nodes 1, 2 and 3\n");
     succeeded(run(&cluster, add));
@@ -100,12 +116,16 @@ async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
 async fn name_in_the_file_of_one_node_is_revoked() {
     let mut cluster = start(3).await;
     let missed = cluster.follower().await.unwrap();
+
+    // Leave bob in the file of one follower only.
     let file = cluster.keys().join(format!("node-{missed}/clients"));
     succeeded(run(&cluster, "identity client keys bob"));
     let with_bob = fs::read_to_string(&file).unwrap();
     succeeded(run(&cluster, "identity remove keys bob"));
     restart(&mut cluster, missed, |_| fs::write(&file, with_bob).unwrap()).await;
     assert_admitted(&cluster, &[missed], "keys/bob", true).await;
+
+    // A name that no node knows is refused, but one node's file is enough for a revocation.
     assert_fails(&run(&cluster, "access revoke bobby"), 1, &["does not admit bobby"]);
     succeeded(run(&cluster, "access revoke bob"));
     assert_admitted(&cluster, &cluster.ids(), "keys/bob", false).await;
@@ -115,11 +135,16 @@ async fn name_in_the_file_of_one_node_is_revoked() {
 #[ignore = "soak"]
 async fn file_only_lets_an_operator_back_in() {
     let mut cluster = start(1).await;
-    let (node, config) = (NodeId(1), cluster.folder().join("node-1.toml"));
+    let node = NodeId(1);
+    let config = cluster.folder().join("node-1.toml");
+
+    // The only administrator left is one whose keys are then considered lost.
     succeeded(run(&cluster, "access add lost --operator --ca keys"));
     succeeded(run_as(&cluster, "keys/lost", "access revoke admin"));
     assert_fails(&run(&cluster, "access list"), 1, &["not-allowed"]);
 
+    // With `file-only`, the node ignores the list, so the old administrator works again. The node reports this as a
+    // problem.
     let usual = fs::read_to_string(&config).unwrap();
     let file_only = usual.replace("[security]\n", "[security]\nfile-only = true\n");
     restart(&mut cluster, node, |_| fs::write(&config, file_only).unwrap()).await;
@@ -127,6 +152,8 @@ async fn file_only_lets_an_operator_back_in() {
     assert_admitted(&cluster, &[node], "keys/lost", false).await;
     let status = run(&cluster, "cluster status");
     assert!(status.status.code() == Some(5) && format!("{status:?}").contains("file-only"));
+
+    // Changes are stored, but not confirmed. They take effect when the setting is removed.
     for line in ["access add rescue --operator --ca keys", "access revoke lost"] {
         assert_fails(&run(&cluster, line), 5, &["node 1", "security.file-only"]);
     }
@@ -140,6 +167,8 @@ async fn file_only_lets_an_operator_back_in() {
 async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     let mut cluster = start(1).await;
     let node = NodeId(1);
+
+    // Save the same list in an archive and in a snapshot: shop is added, and billing is revoked.
     succeeded(run(&cluster, "access add vault --backup --ca keys"));
     let mut backup = command(&cluster, "keys/vault", "backup run --to archive");
     let (backup, _output) = Process::with_output(&mut backup);
@@ -158,6 +187,7 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     succeeded(run(&cluster, "snapshot save saved"));
     succeeded(run(&cluster, "access revoke shop"));
 
+    // A node with different identities drops the list, unless the operator asks to keep it.
     succeeded(run(&cluster, "identity new other --node 127.0.0.1"));
     let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
     fs::write(cluster.folder().join("other.toml"), other).unwrap();
@@ -168,6 +198,7 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
         fs::remove_dir_all(cluster.folder().join("copy")).unwrap();
     }
 
+    // A node with the same identities keeps the list, unless the operator asks to drop it.
     for source in ["snapshot restore saved", "backup restore --from archive"] {
         for (option, is_kept) in [("", true), (" --without-access", false)] {
             restart(&mut cluster, node, |cluster| {
@@ -215,10 +246,14 @@ async fn node_of_the_last_release_is_named() {
         command.env("QUORATE_ENDPOINTS", cluster.endpoints().join(","));
         command.env("QUORATE_IDENTITY", "keys/admin").output().unwrap()
     };
+
+    // The new CLI names a leader of the old release.
     let revoke = "access revoke billing --timeout 60s";
     let leader = cluster.wait_for_leader().await.unwrap();
     let address = cluster.admin_address(leader).to_string();
     assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", &address]);
+
+    // Upgrade one node after another. As long as one is old, even a new leader refuses the change.
     for node in cluster.ids() {
         cluster.stop_node(node).await.unwrap();
         cluster.set_binary(node, &new);

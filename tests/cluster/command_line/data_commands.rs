@@ -42,7 +42,8 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
         assert_fails(&data(&["get", "values", "4"]), 1, "no-key");
 
         let lines = stdout(&data(&["export"]));
-        let lines: Vec<serde_json::Value> = lines.lines().map(|it| it.parse().unwrap()).collect();
+        let lines: Vec<serde_json::Value> =
+            lines.lines().map(|line| line.parse().unwrap()).collect();
         assert_eq!(lines.len(), 4);
         assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
         assert_eq!(lines[3]["text"], json!(long));

@@ -1,4 +1,6 @@
-//! Workers that run `quorate work`.
+//! Tests `quorate work`, which takes jobs from the module `work-queue` and runs a shell command for each.
+//!
+//! Most tests use three nodes, and the command [`GATED`], which lets the test decide when a job finishes.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -23,10 +25,12 @@ fn start_worker(cluster: &Cluster, folder: &Path, name: &str, arguments: &[&str]
     Process::spawn(work.stdout(output("out")).stderr(output("err")))
 }
 
+/// Waits until a worker has ended.
 async fn ended(worker: &mut Process) -> ExitStatus {
     wait_for("the worker ends", async || worker.try_wait().unwrap()).await.unwrap()
 }
 
+/// Sends SIGTERM, and checks that the worker ends with the exit code for that signal.
 async fn terminate(worker: &mut Process) {
     worker.signal(Signal::TERM);
     assert_eq!(ended(worker).await.code(), Some(143));
@@ -34,16 +38,19 @@ async fn terminate(worker: &mut Process) {
 
 /// Returns a cluster, the directory of its workers, and a client that submits jobs.
 async fn set_up() -> (Cluster, TempDir, Client) {
-    let (cluster, folder) = (start().await, TempDir::new().unwrap());
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
     fs::create_dir(folder.path().join("started")).unwrap();
     let submitter = client(cluster.endpoints()).connect().await.unwrap();
     (cluster, folder, submitter)
 }
 
+/// Waits until the queue has finished this many jobs in total.
 async fn wait_until_done(submitter: &Client, jobs: u64) {
     wait_until("all jobs are done", async || totals(submitter).await["finished"] == jobs).await;
 }
 
+/// Waits until [`GATED`] has started `count` times. Returns the names of its files, which are `JOB.ATTEMPT`.
 async fn wait_for_files(folder: &Path, count: usize) -> Vec<String> {
     wait_for("the commands start", async || {
         let names = fs::read_dir(folder.join("started")).unwrap();
@@ -62,7 +69,7 @@ fn printed(folder: &Path, name: &str) -> Vec<Value> {
 }
 
 /// A command that creates a file in `started`, waits for the file `go`, and returns its input in
-/// capitals. It also ends when the test deletes its folder.
+/// capitals. It also ends when the test deletes its directory.
 const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
                      while [ -d started ] && [ ! -e go ]; do sleep 0.05; done; tr a-z A-Z";
 
@@ -71,6 +78,8 @@ const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
 async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     const JOBS: u64 = 30;
     let (mut cluster, folder, submitter) = set_up().await;
+
+    // Three workers run two jobs each. Worker 0 will be killed, so its session expires quickly.
     let worker = |n: usize, session_timeout| {
         let options = ["--exec", GATED, "--jobs", "2", "-o", "json"];
         let options = [&options[..], &["--session-timeout", session_timeout]].concat();
@@ -81,7 +90,7 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
         submit(&submitter, &format!("payload {n}"), 600).await;
     }
 
-    // All workers are busy.
+    // When all workers are busy, kill worker 0 and the leader. Then let the jobs finish.
     wait_for_files(folder.path(), 6).await;
     workers[0].signal(Signal::KILL);
     ended(&mut workers[0]).await;
@@ -100,6 +109,8 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     }
     // Only the jobs of the killed worker were repeated.
     assert_eq!(repeated, 2);
+
+    // The other two workers have reported each job exactly once.
     for worker in &mut workers[1..] {
         terminate(worker).await;
     }
@@ -123,6 +134,8 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
     let (cluster, folder, submitter) = set_up().await;
     let id = submit(&submitter, "a", 600).await;
     let options = ["--exec", GATED, "--session-timeout", "10m"];
+
+    // The interrupted worker gives its job back at once, without waiting for its session to expire.
     let mut worker = start_worker(&cluster, folder.path(), "first", &options);
     assert_eq!(wait_for_files(folder.path(), 1).await, ["1.1"]);
     worker.signal(Signal::INT);
@@ -130,6 +143,7 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
     let waiting = job(&submitter, id).await;
     assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
 
+    // Another worker finishes it.
     File::create(folder.path().join("go")).unwrap();
     let mut worker = start_worker(&cluster, folder.path(), "second", &options);
     wait_until_done(&submitter, 1).await;
@@ -147,6 +161,8 @@ async fn paused_worker_continues_with_a_new_session() {
     let options = ["--exec", GATED, "--session-timeout", "2s"];
     let mut worker = start_worker(&cluster, folder.path(), "w", &options);
     wait_for_files(folder.path(), 1).await;
+
+    // Pause the worker until its session expires. Afterwards, it gets the job again.
     worker.signal(Signal::STOP);
     wait_until("the session expires", async || job(&submitter, id).await["state"] == "waiting")
         .await;
@@ -163,6 +179,7 @@ async fn paused_worker_continues_with_a_new_session() {
 #[ignore = "soak"]
 async fn failed_commands_are_recorded_and_repeated() {
     let (cluster, folder, submitter) = set_up().await;
+    // Each command fails in its own way. The job's error must start with the given text.
     let commands = [
         ("exit 3", "exit code 3"),
         ("kill -9 $$", "ended by signal 9"),
@@ -189,7 +206,8 @@ async fn failed_commands_are_recorded_and_repeated() {
         worker.signal(Signal::TERM);
         ended(&mut worker).await;
     }
-    // A failed job is repeated after a pause.
+
+    // A failed job is repeated after a backoff.
     let id = submit(&submitter, "b", 60).await;
     let options = ["--exec", "[ $QUORATE_ATTEMPT = 2 ] && cat"];
     let _worker = start_worker(&cluster, folder.path(), "w", &options);
@@ -206,6 +224,7 @@ async fn worker_renews_the_lease_while_its_command_runs() {
     let options = ["--exec", GATED];
     let _worker = start_worker(&cluster, folder.path(), "w", &options);
     wait_for_files(folder.path(), 1).await;
+
     // Measure the time with another job, whose lease of one second expires three times.
     let idle = client(cluster.endpoints()).capability("idle", "v1").connect().await.unwrap();
     let measure = json!({ "submit": {
@@ -220,6 +239,8 @@ async fn worker_renews_the_lease_while_its_command_runs() {
         request.ack();
     }
     wait_until("the last lease expires", async || totals(&submitter).await["failed"] == 1).await;
+
+    // The first job's lease of three seconds would have expired by now, had the worker not renewed it.
     let held = job(&submitter, long).await;
     assert_eq!((&held["state"], &held["attempt"]), (&json!("running"), &json!(1)));
     File::create(folder.path().join("go")).unwrap();
@@ -270,9 +291,13 @@ async fn worker_refuses_other_modules() {
 async fn commands_in_the_documentation_work() {
     let text = include_str!("../../../docs/call/work-queue.md");
     let (cluster, folder, submitter) = set_up().await;
+
+    // Start the worker that the page shows.
     let work = text.lines().find(|line| line.starts_with("    quorate work ")).unwrap();
     let mut work = cluster.quorate_command(&arguments(work));
     let _worker = Process::spawn(work.current_dir(folder.path()).stdout(Stdio::null()));
+
+    // Run each line that starts with `$`. The next line is its output, in which ` ... ` stands for any text.
     let mut lines = text.lines();
     let mut tried = 0;
     while let Some(line) = lines.next() {

@@ -18,6 +18,7 @@ function cluster(...words) {
   return new Promise((resolve) => answers.once("line", resolve));
 }
 
+/** Returns short ways to find and use the elements of a page. */
 function helpers(page) {
   return {
     open: (name) => page.getByRole("link", { name, exact: true }).click(),
@@ -94,7 +95,7 @@ async function useCall(page) {
   await see("up to RANGE_ENTRIES_MAX.");
   const labels = await page.locator(".fields label").allTextContents();
   assert.deepEqual(labels.map((label) => label.split(" ")[0]), ["start", "end", "limit"]);
-  const lefts = await page.locator(".fields input").evaluateAll((all) => all.map((it) => it.offsetLeft));
+  const lefts = await page.locator(".fields input").evaluateAll((inputs) => inputs.map((input) => input.offsetLeft));
   assert.equal(new Set(lefts).size, 1);
   await page.getByRole("textbox", { name: /^limit / }).fill("5");
   await page.keyboard.press("Enter");
@@ -140,6 +141,7 @@ async function useData(page) {
   await see("No key matches.");
 }
 
+/** The page of functions shows the calls, errors and times of each. */
 async function useFunctions(page) {
   const { open, row } = helpers(page);
   await open("Functions");
@@ -207,6 +209,7 @@ async function useSessions(page) {
   await see("No session matches.");
 }
 
+/** Scenario: the page of clients follows a revocation, and says when its list may be out of date. */
 async function clients(page) {
   const { open, row, see } = helpers(page);
   await open("Clients");
@@ -311,9 +314,11 @@ async function incident(page) {
   await picture(page, "no-contact");
 }
 
+/** Scenario: the menu switches between the services that `add_services` in console.rs sets up. */
 async function services(page) {
   const { open, press, see, verdict } = helpers(page);
   const menu = page.getByRole("combobox", { name: "Service" });
+  // Queries the key `a` on the page "Call", checks that the query goes to `service`, and returns the answer.
   const get = async (service) => {
     await page.getByLabel("query", { exact: true }).selectOption("get");
     await page.getByRole("textbox", { name: /^key / }).fill("a");
@@ -322,6 +327,8 @@ async function services(page) {
     assert.equal(await menu.inputValue(), service);
     return page.locator("pre").first().textContent();
   };
+
+  // The console starts with `orders`, which alone has the key.
   await cluster("quorate", "call", "set", "key=a", "value=ordered");
   await verdict("3 of 3 voters");
   await menu.waitFor();
@@ -330,6 +337,7 @@ async function services(page) {
   await open("Call");
   assert.match(await get("orders"), /ordered/);
 
+  // Another service has other data. The browser's history leads back.
   await menu.selectOption("billing");
   await verdict("1 of 1 voter");
   assert.doesNotMatch(await get("billing"), /ordered/);
@@ -337,6 +345,7 @@ async function services(page) {
   await verdict("3 of 3 voters");
   assert.match(await get("orders"), /ordered/);
 
+  // A missing identity and an unknown name are reported, and the menu still works.
   await menu.selectOption("locked");
   await verdict(/The health is unknown.*no-such-identity/);
   await page.goto(`${address}&cluster=nobody`);

@@ -107,6 +107,7 @@ async fn openapi_document_is_valid() {
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let url = format!("http://{}/openapi.json", cluster.http_address(cluster.ids()[0]));
-    let check = "import sys, openapi_spec_validator as it; it.validate_url(sys.argv[1])";
+    let check =
+        "import sys, openapi_spec_validator as validator; validator.validate_url(sys.argv[1])";
     succeed(environment.command().args(["-c", check, &url]));
 }

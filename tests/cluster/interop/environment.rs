@@ -1,6 +1,6 @@
-//! Python and Node.js with libraries, installed once in the user's cache folder.
+//! Environments of Python and Node.js with the libraries that tests need.
 //!
-//! If they cannot be installed, the tests fail.
+//! Each is installed once, in the user's cache directory. If the installation fails, so does the test.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::Command;
 use quorate_tests::succeed;
 use quorate_toolchain::cache_dir;
 
-/// An interpreter with its library.
+/// An interpreter with its installed libraries.
 pub(crate) struct Environment {
     folder: PathBuf,
     language: Language,
@@ -43,6 +43,7 @@ impl Environment {
         Self::python_with("python-ziglang-0.17", "import ziglang", "ziglang>=0.17,<0.18")
     }
 
+    /// Installs a package from PyPI in a virtual environment. See [`Self::prepare`] for `name` and `check`.
     fn python_with(name: &str, check: &str, package: &str) -> Self {
         Self::prepare(name, Language::Python, check, |folder| {
             succeed(Command::new("python3").args(["-m", "venv"]).arg(folder));
@@ -88,7 +89,8 @@ impl Environment {
         Self::node_with("node-assemblyscript-0.28", check, "assemblyscript@0.28")
     }
 
-    /// `packages` has spaces between the names.
+    /// Installs packages from npm, whose names are separated by spaces. See [`Self::prepare`] for `name` and
+    /// `check`.
     pub(crate) fn node_with(name: &str, check: &str, packages: &str) -> Self {
         Self::prepare(name, Language::Node, check, |folder| {
             let npm = ["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
@@ -96,19 +98,19 @@ impl Environment {
         })
     }
 
-    /// Installs the environment `name`, unless it exists and works. The code `check` fails without the
-    /// library.
+    /// Calls `set_up` to install the environment `name`, unless it exists and works. `check` is a line of code that
+    /// fails if a library is missing.
     fn prepare(name: &str, language: Language, check: &str, set_up: impl Fn(&Path)) -> Self {
         let cache = cache_dir().unwrap().with_file_name("quorate-tests");
         fs::create_dir_all(&cache).unwrap();
-        // Other processes wait.
+        // Tests in other processes wait until the installation has finished.
         let lock = File::create(cache.join(format!("{name}.lock"))).unwrap();
         lock.lock().unwrap();
         let environment = Self { folder: cache.join(name), language };
         let mut load = environment.command();
         load.args([if language == Language::Python { "-c" } else { "-e" }, check]);
         if !load.output().is_ok_and(|output| output.status.success()) {
-            // It may not exist.
+            // Remove a broken installation, if there is one.
             let _ = fs::remove_dir_all(&environment.folder);
             fs::create_dir_all(&environment.folder).unwrap();
             set_up(&environment.folder);

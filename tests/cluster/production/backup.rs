@@ -22,6 +22,7 @@ const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 /// An empty custom section with the name `x`. It gives a module another hash.
 const CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
 
+/// Starts SeaweedFS, and creates the bucket.
 const START_S3: &str = r#"
 chmod +x weed; mkdir s3
 echo '{"identities":[{"name":"backup","actions":["Admin"],
@@ -37,6 +38,7 @@ set -a; . /etc/quorate-backup/backup.env
 timeout 90 bash -c 'until quorate backup list -o json | grep last-index; do sleep 1; done'
 ";
 
+/// Kills the leader, writes through its successor, and starts the node again.
 const KILL_LEADER: &str = r#"
 leader=$(quorate cluster status -o json | jq -r .leader)
 ssh "root@10.0.0.$leader" 'kill -9 $(cat /run/quorate.pid)'
@@ -49,6 +51,7 @@ const KILL_NODES: &str = r#"
 for n in 1 2 3; do ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid)'; done
 "#;
 
+/// Checks that the restored cluster has the deleted key and takes commands. Exports its data.
 const USE_RESTORED: &str = "
 quorate query get key=contract --timeout 90s | grep signed
 quorate call set key=restored value=yes --timeout 90s
@@ -68,8 +71,8 @@ fn seaweedfs() -> Result<PathBuf> {
     let directory = cache_dir()?.with_file_name("quorate-tests").join("seaweedfs-4");
     let installed = directory.join("bin/weed");
     let path = env::var_os("PATH").unwrap_or_default();
-    let mut places = env::split_paths(&path).map(|it| it.join("weed")).chain([installed.clone()]);
-    if let Some(found) = places.find(|weed| weed.exists()) {
+    let on_path = env::split_paths(&path).map(|directory| directory.join("weed"));
+    if let Some(found) = on_path.chain([installed.clone()]).find(|weed| weed.exists()) {
         return Ok(found);
     }
     let create = ["create", "--yes", "--channel", "conda-forge", "seaweedfs=4", "--prefix"];
@@ -95,6 +98,7 @@ fn backup(site: &Site, arguments: &str) -> Vec<Value> {
     String::from_utf8(output.stdout).unwrap().lines().map(|line| line.parse().unwrap()).collect()
 }
 
+/// Parses a log index, which is a string in JSON.
 fn index(text: &Value) -> u64 {
     text.as_str().unwrap().parse().unwrap()
 }
@@ -122,6 +126,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     site.operate(&format!("scp '{}' root@10.0.0.{BACKUP_SERVER}:", weed.display()));
     site.run(site.servers.bash(BACKUP_SERVER, START_S3));
 
+    // Start the cluster and its backup as the manual says.
     let mut exports = String::new();
     for title in ["Start the cluster", "Back up"] {
         site.operate(&commands("run/production.md", title, &mut exports));
@@ -142,6 +147,8 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
                 acknowledged.store(number, Ordering::Relaxed);
             }
         });
+
+        // Under load, two leaders die and the module is replaced. Then comes the mistake: the contract is deleted.
         operate("quorate call set key=contract value=signed --timeout 90s");
         operate(KILL_LEADER);
         operate("quorate module deploy kv-2.wasm --yes --timeout 5m");
@@ -153,6 +160,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
         (before, after)
     });
 
+    // Destroy the cluster once the archive has caught up.
     operate("quorate data list -o json > last.json");
     let last: Value = fs::read_to_string(file("last.json")).unwrap().parse().unwrap();
     wait_until("the archive has all commands", || {
@@ -162,6 +170,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     });
     operate(KILL_NODES);
 
+    // Find the mistake in the history, and restore to the entry before it.
     let changes = backup(&site, "history values contract");
     let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
     assert_eq!(set["value"]["value"], "signed");
@@ -171,6 +180,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let entry = index(&mistake["index"]);
     let restore = commands("recovery.md", "Restore a backup", &mut String::new());
     operate(&format!("POINT='--before {entry}'\n{restore}\n{USE_RESTORED}"));
+
     // The backup has kept its keys and its configuration.
     wait_until("the restored cluster is copied", || {
         // The first snapshot of the new timeline may be newer than the last write, which then has no history.
@@ -178,6 +188,8 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
         !backup(&site, "history values restored").is_empty()
     });
     site.run(site.servers.bash(BACKUP_SERVER, VERIFY));
+
+    // The restored data has the keys of the load up to the mistake, without a gap.
     let restored = fs::read_to_string(file("restored.jsonl")).unwrap();
     let number = |line: &str| {
         line.parse::<Value>().unwrap()["key"].as_str()?.strip_prefix("key-")?.parse().ok()

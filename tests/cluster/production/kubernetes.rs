@@ -1,9 +1,13 @@
-//! The Helm chart, with a real control plane and Podman. `kubernetes/soak.py` has the scenarios.
+//! Tests the Helm chart with a real Kubernetes control plane, and with Podman for the containers.
+//!
+//! This file only checks that the machine can run a scenario, and starts it. The scenarios are in
+//! `kubernetes/soak.py`.
 
 use std::process::{Command, Stdio};
 
 use quorate_tests::{Profile, quorate_binary, skipped};
 
+/// Programs that every scenario needs.
 const CONTROL_PLANE: [&str; 8] = [
     "etcd",
     "helm",
@@ -14,18 +18,23 @@ const CONTROL_PLANE: [&str; 8] = [
     "openssl",
     "python3",
 ];
+/// Programs that a scenario needs if it runs pods.
 const CONTAINERS: [&str; 6] = ["dnsmasq", "dpkg-query", "jq", "podman", "readelf", "runc"];
 
+/// Runs a scenario of `soak.py`, which needs `tools` besides the control plane. Skips the test if a program is
+/// missing, or if this process cannot create namespaces.
 fn run(scenario: &str, tools: &[&str]) {
     let path = std::env::var_os("PATH").unwrap();
-    let is_missing = |tool: &&&str| !std::env::split_paths(&path).any(|it| it.join(tool).exists());
-    if let Some(tool) = CONTROL_PLANE.iter().chain(tools).find(is_missing) {
+    let is_installed =
+        |tool: &str| std::env::split_paths(&path).any(|directory| directory.join(tool).exists());
+    if let Some(tool) = CONTROL_PLANE.iter().chain(tools).find(|tool| !is_installed(tool)) {
         return skipped(format!("the Helm chart: {tool} is not installed"));
     }
     let unshare = Command::new("unshare").args(["--net", "true"]).output();
     if !unshare.is_ok_and(|output| output.status.success()) {
         return skipped("the Helm chart: namespaces need root");
     }
+
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/production/kubernetes/soak.py");
     let mut python = Command::new("python3");
     python.args(["-B", script, scenario]).arg(quorate_binary(Profile::current()).unwrap());

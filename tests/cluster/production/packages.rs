@@ -48,7 +48,8 @@ impl Machine {
         let path = env::var_os("PATH").unwrap();
         for file in env::split_paths(&path).flat_map(fs::read_dir).flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
-            let is_hidden = ["cargo", "rust", "quorate"].iter().any(|it| name.starts_with(it));
+            let is_hidden =
+                ["cargo", "rust", "quorate"].iter().any(|prefix| name.starts_with(prefix));
             if !is_hidden && !programs.join(&name).is_symlink() {
                 symlink(file.path(), programs.join(name)).unwrap();
             }
@@ -85,7 +86,8 @@ impl Machine {
 
 fn succeed(command: &mut Command) {
     let output = command.stdin(Stdio::null()).output().unwrap();
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    let [stdout, stderr] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{}\n{stdout}\n{stderr}", output.status);
 }
 

@@ -1,4 +1,8 @@
-//! Nodes in seats lose their disks. Runs the commands of docs/run/seats.md.
+//! Runs the commands of docs/run/seats.md on three simulated servers, and lets nodes lose their disks in between.
+//!
+//! A node in a *seat* that starts with an empty disk gets a new id, and replaces its predecessor without an
+//! operator. The ids of seat 2 are 2, 1002, 2002 and so on. `seats.sh` has the shell functions that cause the
+//! failures and check the results.
 
 use std::sync::Mutex;
 use std::sync::mpsc::channel;
@@ -9,7 +13,7 @@ use super::{Site, commands};
 
 const PAGE: &str = "run/seats.md";
 
-/// Returns the functions with which the scripts begin.
+/// Returns the shell functions with which each script begins.
 fn functions() -> String {
     include_str!("seats.sh").to_owned()
 }
@@ -22,6 +26,8 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
     site.operate(&commands(PAGE, "Start a cluster with seats", &mut exports));
     let run = |script: &str| site.operate(&format!("{exports}{script}"));
     run("check_repeated_form; quorate call set key=a value=before");
+
+    // The leader loses its disk and is replaced, while a client writes.
     thread::scope(|scope| {
         let (running, stop) = channel();
         let site = &site;
@@ -33,6 +39,8 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
         drop(running);
         writer.join().unwrap();
     });
+
+    // Two lost disks leave no majority. The nodes wait until the operator repairs the cluster.
     run("lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair");
     site.operate(&commands(PAGE, "After most disks are lost", &mut exports.clone()));
     run("check_voters 3 2001 2002; quorate query get key=a | grep before");
@@ -45,6 +53,8 @@ fn cluster_moves_to_seats_whose_names_change_their_addresses() {
     let mut exports = functions();
     site.operate(&commands("run/production.md", "Start the cluster", &mut exports));
     site.operate(&commands(PAGE, "Move a cluster to seats", &mut exports));
+
+    // With host names instead of addresses, a seat can come back at another address.
     site.operate(&format!(
         "{exports}check_voters 1 2 3
         quorate call set key=a value=before

@@ -181,7 +181,7 @@ fn snapshots_of_all_releases_are_inspected_and_exported() {
             run(&["snapshot", "inspect", "saved.snapshot", "-o", "json"]).parse().unwrap();
         assert!(inspected["module"].as_str().unwrap().starts_with(module), "{inspected}");
         let collections = inspected["collections"].as_array().unwrap().iter();
-        let keys: u64 = collections.map(|it| it["keys"].as_u64().unwrap()).sum();
+        let keys: u64 = collections.map(|collection| collection["keys"].as_u64().unwrap()).sum();
         let lines = run(&["data", "export", "--snapshot", "saved.snapshot"]);
         assert_eq!(lines.lines().count() as u64, keys);
         assert!(lines.contains(content), "{archive}: {lines}");

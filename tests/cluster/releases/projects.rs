@@ -1,7 +1,8 @@
-//! The project in TypeScript that each release has created, with today's CLI.
+//! Checks that the project in TypeScript that each release has created still works with the current CLI.
 //!
-//! Its module calls each function of the library, `tests/names.ts` names each export, and its test compares
-//! answers and stored bytes with those of the release.
+//! Each project is in `tests/releases/VERSION/project.tar.xz`, with its own copy of the library. Its module calls
+//! each function of the library, `tests/names.ts` names each export, and its test compares answers and stored bytes
+//! with those of the release.
 
 use std::fs;
 
@@ -10,20 +11,24 @@ use quorate_tests::release;
 use crate::typescript::project::{Project, succeeded};
 
 const FROZEN_TEST: &str = "tests/stored.test.ts";
-/// The key of a free worker has the time since which it is free, and each log entry of a deployment takes a microsecond.
+/// Compares stored data, but ignores the time in the key of a free worker. That time shifts after a deployment,
+/// because each of its log entries takes a microsecond.
 const SAME_EXCEPT_MICROSECONDS: &str = r#"
 function same(actual: string[], expected: string[]): void {
   const masked = (line: string) => line.replace(/\\x00\\x06\*.*?(?=(\\x00){15}\\x01 = $)/, "<time>");
   assert.deepEqual(actual.map(masked), expected.map(masked));
 }
 "#;
+/// The CLI prints this for a project whose copy of the library is outdated.
 const WARNING: &str = "hint: run `quorate module update-sdk`";
+/// A module that stores a person in a type without the field `last`, and so drops that field.
 const DROPPING: &str = r#"
 import { command, defineModule, item, t } from "quorate";
 const name = item("name", t.object({ first: t.string() }));
 const args = { person: t.object({ first: t.string(), last: t.string() }) };
 export default defineModule({ commands: { set: command({ args, handler: (cx, { person }) => name.set(cx, person) }) } });
 "#;
+/// Expects that unknown fields are dropped and logged, and not refused.
 const DROPPING_TEST: &str = r#"
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -37,6 +42,7 @@ test("drops and logs", async () => {
 });
 "#;
 
+/// Unpacks the project of a release.
 fn project(version: &str) -> Project {
     Project::unpack(&release::directory(version).join("project.tar.xz"))
 }
@@ -78,6 +84,8 @@ fn new_builds_of_released_projects_replace_the_released_ones() {
         let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
         let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
         fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
+
+        // With this variable, the frozen test also deploys the new build over the data of the released one.
         for _library in ["its own", "the new one"] {
             let mut test = project.quorate(&["module", "test"]);
             let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));

@@ -1,4 +1,7 @@
-//! A cluster of the last release is upgraded node by node, with users, live queries and a running backup.
+//! Upgrades a cluster of the last release node by node, with users, live queries and a running backup.
+//!
+//! Two users keep adding 1 to the number `c` of the module till, and each node has a live query of that number. No
+//! command may be lost or applied twice, no live answer may go back, and the archive must have every command.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -18,13 +21,15 @@ use crate::users::provider::{Key, Provider};
 
 const USERS: [&str; 2] = ["ann", "bob"];
 
-/// The commands and live answers of the users. Each command adds 1 to one number.
+/// The commands and live answers of the users.
 struct Load {
+    /// The HTTP API of each node.
     addresses: Vec<std::net::SocketAddr>,
     /// The response to each command.
     responses: RefCell<Vec<u64>>,
     /// The newest answer of the live query, for each node.
     seen: [Cell<u64>; 3],
+    /// Tells the writers to stop.
     is_done: Cell<bool>,
 }
 
@@ -35,9 +40,13 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
     let new = quorate_binary(Profile::current()).unwrap();
     let key = Key::ed25519("key");
     let provider = Provider::start(&[&key]).await;
-    let (binary, tables) = (Some(old.clone()), provider.table());
-    let (mut cluster, _module) =
-        live::start(Settings { binary, tables, secure: true, ..Settings::default() }).await;
+    let settings = Settings {
+        binary: Some(old.clone()),
+        tables: provider.table(),
+        secure: true,
+        ..Settings::default()
+    };
+    let (mut cluster, _module) = live::start(settings).await;
     let headers = USERS
         .map(|user| format!("Authorization: Bearer {}\r\n", key.token(&provider.claims(user))));
     let load = Load {
@@ -47,18 +56,20 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
         is_done: Cell::new(false),
     };
 
+    // Upgrade the nodes, and last the backup, while the load runs.
     let mut backup = start_backup(&cluster, &old);
     wait_until_verified(&cluster, &old).await;
     let upgrade = async {
         use_each_leader(&cluster, &old, &load).await;
-        // The first node also goes back once.
+        // Node 1 is also downgraded once.
         for (node, binary) in [(1, &new), (1, &old), (1, &new), (2, &new), (3, &new)] {
             assert!(cluster.stop_node(NodeId(node)).await.unwrap().success());
             cluster.set_binary(NodeId(node), binary);
             cluster.restart_node(NodeId(node)).unwrap();
             cluster.wait_until_ready(NodeId(node)).await.unwrap();
-            // With the last node, the level may rise. Then the old CLI cannot replay the log.
-            use_each_leader(&cluster, if node == 3 { &new } else { &old }, &load).await;
+            // With the last node, the feature level may rise. Then the old CLI cannot replay the log.
+            let cli = if node == 3 { &new } else { &old };
+            use_each_leader(&cluster, cli, &load).await;
         }
         // The new backup continues the archive of the old one.
         assert_eq!(backup.try_wait().unwrap(), None, "the old backup has ended");
@@ -74,11 +85,13 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
         _ = async { tokio::join!(upgrade, write) } => {}
     }
 
+    // Each command has returned the new number, so every number must appear once.
     let mut responses = load.responses.take();
     responses.sort_unstable();
     let count = responses.len() as u64;
     assert!(responses.into_iter().eq(1..=count), "a command was lost, or applied twice");
 
+    // The archive has the same data as the cluster, and each command with its user.
     let index = cluster.equal_hash().await.unwrap().index;
     let extract = format!("backup extract --from archive --entry {index} last.snapshot");
     let has_entry = async || run(&cluster, &new, &extract).await.status.success().then_some(());
@@ -94,6 +107,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
     assert_eq!(by_users.count() as u64, count, "the archive lacks commands");
 }
 
+/// Returns a command line for the CLI of either release, as the administrator in the cluster's directory.
 fn command(cluster: &Cluster, binary: &Path, line: &str) -> Command {
     let mut command = Command::new(binary);
     command.args(line.split(' ')).current_dir(cluster.folder()).stdin(Stdio::null());
@@ -110,8 +124,8 @@ fn start_backup(cluster: &Cluster, binary: &Path) -> Child {
     command(cluster, binary, "backup run --to archive --interval 200ms").spawn().unwrap()
 }
 
-/// Lets each node lead until more commands have reached the live queries of all nodes, and the archive
-/// can be verified.
+/// Lets each node lead in turn, until 20 more commands have reached the live queries of all nodes. Then waits until
+/// the archive can be verified. `binary` is the CLI that does this.
 async fn use_each_leader(cluster: &Cluster, binary: &Path, load: &Load) {
     let succeeds =
         async |line: &str| run(cluster, binary, line).await.status.success().then_some(());
@@ -160,7 +174,10 @@ impl Load {
     async fn follow(&self, node: usize, headers: &str) {
         let open = async || {
             let stream = TcpStream::connect(self.addresses[node]).await.ok()?;
-            Events::open(stream, "/v1/live/c", headers, "").await.ok().filter(|it| it.status == 200)
+            Events::open(stream, "/v1/live/c", headers, "")
+                .await
+                .ok()
+                .filter(|events| events.status == 200)
         };
         loop {
             let mut events = wait_for("the node serves live queries", open).await.unwrap();

@@ -12,6 +12,7 @@ use quorate_tests::{Cluster, Profile, Settings, quorate_binary, release, succeed
 
 /// The lease of a leader is half of the longest timeout.
 const ELECTION_TIMEOUT: [Duration; 2] = [Duration::from_secs(55), Duration::from_secs(60)];
+/// A change of the leader that takes longer has waited for a lease or a timeout.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 const FIRST: NodeId = NodeId(1);
 
@@ -27,10 +28,12 @@ async fn leader_changes_at_the_first_attempt_while_the_last_release_is_upgraded(
         election_timeout: ELECTION_TIMEOUT,
         ..Settings::default()
     };
-    let mut mixed = Mixed { cluster: Cluster::start_with(settings).await.unwrap(), count: 0 };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let mut mixed = Mixed { cluster, count: 0 };
 
-    // These steps reach all six mixtures. So each release is the old leader, its successor and the third voter, beside
-    // each other choice for these roles. One node always has the old release, which keeps the feature levels.
+    // These steps reach all six mixtures of the two releases. So each release plays the old leader, its successor
+    // and the third voter, with every combination in the other two roles. One node always has the old release,
+    // which keeps the feature levels from rising.
     for (node, binary) in [(1, &new), (2, &new), (1, &old), (3, &new), (2, &old), (1, &new)] {
         eprintln!("node {node} gets {}", binary.display());
         mixed.replace(NodeId(node), binary).await;
@@ -38,6 +41,7 @@ async fn leader_changes_at_the_first_attempt_while_the_last_release_is_upgraded(
     }
 }
 
+/// Three nodes, some of which run the last release.
 struct Mixed {
     cluster: Cluster,
     /// The value of the counter. A command after each change of the leader adds 1.
@@ -52,6 +56,7 @@ struct Before {
 }
 
 impl Mixed {
+    /// Changes the leader by handovers, by a stop, and by a kill.
     async fn change_leader_in_each_way(&mut self) {
         self.hand_over(FIRST).await;
         self.hand_over(NodeId(2)).await;
@@ -73,6 +78,7 @@ impl Mixed {
         self.restart(FIRST).await;
     }
 
+    /// Restarts a node with another release.
     async fn replace(&mut self, node: NodeId, binary: &Path) {
         self.stop(node).await;
         self.cluster.set_binary(node, binary);
@@ -89,6 +95,7 @@ impl Mixed {
         }
     }
 
+    /// Stops a node. If it is the leader, it must hand over at once.
     async fn stop(&mut self, node: NodeId) {
         let before = self.before().await;
         assert!(self.cluster.stop_node(node).await.unwrap().success());
@@ -103,8 +110,10 @@ impl Mixed {
         self.cluster.equal_hash().await.unwrap();
     }
 
-    /// Waits until the running nodes have equal logs. Otherwise a voter may rightly refuse the successor, and the
-    /// choice of the successor would differ between the mixtures.
+    /// Returns the state before a change of the leader.
+    ///
+    /// Waits first until the running nodes have equal logs. Otherwise a voter may rightly refuse the successor, and
+    /// the choice of the successor would differ between the mixtures.
     async fn before(&mut self) -> Before {
         let leader = self.cluster.wait_for_leader().await.unwrap();
         let status = self.cluster.status(leader).await.unwrap();
@@ -118,7 +127,8 @@ impl Mixed {
         Before { leader, term: status.term, time: Instant::now() }
     }
 
-    /// Returns the new leader, after it has applied a command.
+    /// Checks that a new leader was elected quickly and in the next term, and that it applies a command. Returns
+    /// it.
     async fn assert_changed_at_once(&mut self, before: &Before, cause: &str) -> NodeId {
         let leader = self.cluster.wait_for_new_leader(before.leader).await.unwrap();
         let change = format!("after {cause}, node {leader} follows node {}", before.leader);

@@ -1,30 +1,36 @@
-//! Deployments that change stored types. `QUORATE_SEED` sets the first seed of the random ones, and
+//! Tests deployments that change the stored types of a module in TypeScript. Each must keep all data, or be
+//! refused.
+//!
+//! The random cases are in `guest-js/tests/changes.test.ts`. `QUORATE_SEED` sets their first seed, and
 //! `QUORATE_CASES` their number.
 
+use std::fs;
 use std::process::Command;
-use std::{env, fs};
 
 use quorate_tests::{Cluster, Settings};
 
-use super::guest_js;
 use super::project::{Project, run, succeeded};
+use super::{guest_js, number};
 
 /// Each case is a collection of the same module, whose size is limited.
 const CASES_PER_RUN: u32 = 250;
 
 #[test]
 fn deployment_is_refused_or_keeps_every_value() {
+    // Replace the tests of a new project with the random test.
     let project = Project::counter();
     fs::remove_file(project.path("tests/counter.test.ts")).unwrap();
     let files = ["changes.test.ts", "changes", "modules/changes-1.ts", "modules/changes-2.ts"];
     let mut copy = Command::new("cp");
     copy.current_dir(guest_js().join("tests")).args(["-R", "--parents"]);
     succeeded(copy.args(files).arg(project.path("tests")));
-    let number =
-        |name, default| env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let (first, cases) = (number("QUORATE_SEED", 0) % (1 << 31), number("QUORATE_CASES", 150));
-    for done in (0..cases).step_by(CASES_PER_RUN as usize) {
-        let (first, cases) = (first + done, (cases - done).min(CASES_PER_RUN.into()));
+
+    // Run the cases in portions. The test reads the seeds of each portion from `seeds.ts`.
+    let first_seed = number("QUORATE_SEED", 0) % (1 << 31);
+    let total = number("QUORATE_CASES", 150);
+    for done in (0..total).step_by(CASES_PER_RUN as usize) {
+        let first = first_seed + done;
+        let cases = (total - done).min(CASES_PER_RUN.into());
         let seeds = format!("export const FIRST_SEED = {first};\nexport const CASES = {cases};\n");
         fs::write(project.path("tests/changes/seeds.ts"), seeds).unwrap();
         let output = succeeded(&mut project.quorate(&["module", "test"]));
@@ -32,6 +38,7 @@ fn deployment_is_refused_or_keeps_every_value() {
     }
 }
 
+/// A module whose command `add` stores a card with a remark, under the key 12.
 const CARDS: &str = r#"import { command, defineModule, map, t } from "quorate";
 
 const cards = map("cards", t.uint(), t.object({ remark: t.string().optional() }));
@@ -48,6 +55,8 @@ async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
     let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
+
+    // Runs `quorate module ...`, and returns the exit code and the output.
     let module = |arguments: &[&str]| {
         let mut command = cluster.quorate_command(&["--timeout", "10m", "module"]);
         run(command.args(arguments).args(["--wait", "10m", "--break-clients"]))
@@ -57,16 +66,21 @@ async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
         module(&[&["deploy", &project.build()], flags].concat())
     };
     let add = || succeeded(&mut cluster.quorate_command(&["call", r#""add""#]));
-    let assert_refused = |(code, text): (Option<i32>, String), place: &str| {
-        let is_named = text.contains("error[module-loses-data]") && text.contains(place);
+    let assert_refused = |(code, text): (Option<i32>, String), field_path: &str| {
+        let is_named = text.contains("error[module-loses-data]") && text.contains(field_path);
         assert!(code == Some(6) && is_named && text.contains("at the key 12"), "{text}");
     };
+
+    // Store a card with the first version.
     assert_eq!(deploy(CARDS, &[]).0, Some(0));
     add();
 
+    // Renaming the field would lose the remark. A dry run and a deployment both refuse.
     let renamed = CARDS.replace("remark", "comment");
     assert_refused(deploy(&renamed, &["--dry-run"]), "cards.remark");
     assert_refused(deploy(&renamed, &[]), "cards.remark");
+
+    // The admin API refuses too, without the CLI.
     let checked = ["module", "check", "target/counter.wasm", "-o", "json"];
     let checked: serde_json::Value = succeeded(&mut project.quorate(&checked)).parse().unwrap();
     let path = format!("/v1/modules/{}/activate", checked["sha256"].as_str().unwrap());
@@ -76,6 +90,7 @@ async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
     let refusal = succeeded(curl.arg(format!("http://{}{path}", cluster.admin_address(leader))));
     assert!(refusal.contains("module-loses-data") && refusal.contains("cards.remark"), "{refusal}");
 
+    // An alias keeps the remark. Then a rollback would lose the new field, so the operator must accept that.
     let aliased = renamed.replace("optional()", r#"optional().alias("remark")"#);
     assert_eq!(deploy(&aliased, &[]).0, Some(0));
     add();

@@ -133,7 +133,8 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
                 cluster.kill_node(leader).unwrap();
             }
             // Several at once, so that commands share an instance.
-            let keys: Vec<_> = (0..20).map(|it| format!("{round}-{is_leader_dead}-{it}")).collect();
+            let keys: Vec<_> =
+                (0..20).map(|number| format!("{round}-{is_leader_dead}-{number}")).collect();
             let calls = keys.iter().map(|key| call(&cluster, 0, "/v1/call/draw", key, ""));
             futures::future::join_all(calls).await;
         }
@@ -141,7 +142,8 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
         cluster.wait_until_ready(leader).await.unwrap();
     }
     let results = wait_for("all timers have fired", async || {
-        let data = cluster.quorate(&["data", "list"]).ok().filter(|it| it.status.success())?;
+        let data =
+            cluster.quorate(&["data", "list"]).ok().filter(|output| output.status.success())?;
         String::from_utf8(data.stdout).ok().filter(|list| !list.contains("draws"))
     })
     .await

@@ -1,4 +1,7 @@
-//! Projects with real packages, and in real workspaces.
+//! Builds modules in TypeScript that import real packages from npm, and projects inside workspaces of npm and pnpm.
+//!
+//! `guest-js/tests/packages.json` lists widely used packages, each with a call that must give the same result in a
+//! module as in Node.js.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +12,7 @@ use super::guest_js;
 use super::project::{Project, succeeded};
 use crate::interop::environment::Environment;
 
-/// These share one module, and the other packages a second one.
+/// These packages are built into the first module, and all others into the second.
 const TOGETHER: [&str; 7] =
     ["date-fns", "decimal.js", "immer", "lodash", "moment-timezone", "uuid", "zod"];
 
@@ -32,6 +35,7 @@ for (const [module, options] of [[first, {}], [second, { module: "second" }]]) {
 }
 "#;
 
+/// Returns the source of a module with a command for each call. `root` is the path from the module to the project.
 fn module_with(calls: &[String], root: &str) -> String {
     let mut imports = "import { command, defineModule, t } from 'quorate';\n".to_owned();
     let mut commands = String::new();
@@ -51,18 +55,25 @@ fn most_used_packages_fit_and_answer_as_in_node() {
     let list: Vec<Value> = serde_json::from_slice(&list).unwrap();
     let mut npm = project.command("npm");
     npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
-    let (mut first, mut second) = (Vec::new(), Vec::new());
+
+    // Write each package's call to a file. Each call also gets a module of its own, to measure its size.
+    let mut first = Vec::new();
+    let mut second = Vec::new();
     for entry in &list {
         let [package, imports, code] =
             ["package", "imports", "call"].map(|field| entry[field].as_str().unwrap());
         npm.arg(package);
         let name = package.rsplit_once('@').unwrap().0;
-        let call = name.replace(|it: char| !it.is_ascii_alphabetic(), "");
+        let call = name.replace(|letter: char| !letter.is_ascii_alphabetic(), "");
         let code = format!("{imports}\nexport default () => JSON.stringify({code});");
         project.write(&format!("calls/{call}.mjs"), &code);
         let alone = module_with(std::slice::from_ref(&call), "../..");
         project.write(&format!("tests/modules/{call}.ts"), &alone);
-        if TOGETHER.contains(&name) { &mut first } else { &mut second }.push(call);
+        if TOGETHER.contains(&name) {
+            first.push(call);
+        } else {
+            second.push(call);
+        }
     }
     project.write("src/module.ts", &module_with(&first, ".."));
     project.write("tests/modules/second.ts", &module_with(&second, "../.."));
@@ -72,6 +83,8 @@ fn most_used_packages_fit_and_answer_as_in_node() {
     let mut test = project.quorate(&["module", "test", "--", "--test-reporter=tap"]);
     let text = succeeded(test.env("TZ", "UTC"));
     assert!(text.contains("# pass 20\n"), "{text}");
+
+    // Print the size and the fuel for each package.
     let bytes = |file: &str| fs::metadata(project.path(file)).unwrap().len();
     for call in first.iter().chain(&second) {
         let fuel = text.lines().find(|line| line.contains(&format!("fuel of {call}:"))).unwrap();
@@ -89,11 +102,14 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
     workspace.write("pnpm-workspace.yaml", "packages: ['packages/*']");
     succeeded(&mut workspace.quorate(&["new", "packages/app", "--language", "ts"]));
 
+    // The project `app` depends on the package `shared`.
     let manifest = fs::read(workspace.path("packages/app/package.json")).unwrap();
     let mut manifest: Value = serde_json::from_slice(&manifest).unwrap();
     manifest["name"] = json!("@shop/app");
     manifest["dependencies"] = json!({ "@shop/shared": shared_version });
     workspace.write("packages/app/package.json", &manifest.to_string());
+
+    // `shared` exports TypeScript, and needs decimal.js.
     let shared = json!({
         "name": "@shop/shared", "version": "1.0.0", "type": "module", "exports": "./index.ts",
         "dependencies": { "decimal.js": "10.6.0" },
@@ -107,6 +123,8 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
         export const Price = t.string();
         export const withTax = (price: string) => new Decimal(price).times(Rate.Normal).toString();",
     );
+
+    // Both the module and its test import `shared`.
     workspace.write(
         "packages/app/src/module.ts",
         "import { Price, withTax } from '@shop/shared';
@@ -123,6 +141,7 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
         import app from '../src/module.ts';
         test('tax', async () => assert.equal(await (await simulate(app)).call.gross('1'), Rate.Normal));",
     );
+
     succeeded(workspace.command(manager).args(["install", "--ignore-scripts"]));
     let test = ["module", "test", "packages/app", "--", "--test-reporter=tap"];
     let text = succeeded(&mut workspace.quorate(&test));

@@ -1,4 +1,7 @@
-//! Projects in TypeScript, in temporary directories.
+//! Creates projects for modules in TypeScript, in temporary directories, and runs the CLI in them.
+//!
+//! Most projects do not run `npm install`. Their `node_modules` is a link to a shared installation in the user's
+//! cache.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,12 +14,12 @@ use tempfile::TempDir;
 use super::guest_js;
 use crate::interop::environment::Environment;
 
-/// Starts the module that runs programs.
+/// Starts the module that evaluates snippets of JavaScript, in the simulator.
 pub(crate) fn probe() -> Probe {
     Probe::start(&node_modules()).unwrap()
 }
 
-/// Installs the packages of `guest-js/package.json`.
+/// Installs the packages of `guest-js/package.json` once, and returns their directory.
 fn node_modules() -> PathBuf {
     let manifest = fs::read(guest_js().join("package.json")).unwrap();
     let manifest: serde_json::Value = serde_json::from_slice(&manifest).unwrap();
@@ -34,6 +37,7 @@ pub(crate) fn run(command: &mut Command) -> (Option<i32>, String) {
     (output.status.code(), text)
 }
 
+/// Runs a command that must succeed. Returns standard output followed by standard error.
 #[track_caller]
 pub(crate) fn succeeded(command: &mut Command) -> String {
     let (code, text) = run(command);
@@ -41,6 +45,7 @@ pub(crate) fn succeeded(command: &mut Command) -> String {
     text
 }
 
+/// A project in a temporary directory, which is deleted when this value is dropped.
 pub(crate) struct Project {
     directory: TempDir,
 }
@@ -50,7 +55,7 @@ impl Project {
         Self { directory: tempfile::tempdir().unwrap() }
     }
 
-    /// Runs `quorate new`. The module is called `counter`.
+    /// Runs `quorate new`, and leaves out `node_modules`. The module is called `counter`, whatever the template is.
     pub(super) fn without_packages(template: &str) -> Self {
         let project = Self::empty();
         let new = ["new", ".", "--language", "ts", "--name", "counter", "--template", template];
@@ -66,10 +71,12 @@ impl Project {
         Self::without_packages(template).with_packages()
     }
 
+    /// Copies `guest-js/`, so that its tests leave no files in the repository.
     pub(super) fn copy_of_guest_js() -> Self {
         let project = Self::empty();
         let entries = fs::read_dir(guest_js()).unwrap().map(|entry| entry.unwrap().path());
-        let sources = entries.filter(|it| !it.ends_with("node_modules") && !it.ends_with("target"));
+        let sources =
+            entries.filter(|path| !path.ends_with("node_modules") && !path.ends_with("target"));
         succeeded(Command::new("cp").arg("-R").args(sources).arg(project.directory.path()));
         project.with_packages()
     }
@@ -81,6 +88,7 @@ impl Project {
         project.with_packages()
     }
 
+    /// Links the shared packages into the project.
     fn with_packages(self) -> Self {
         symlink(node_modules(), self.path("node_modules")).unwrap();
         self
@@ -90,6 +98,7 @@ impl Project {
         self.directory.path().join(file)
     }
 
+    /// Writes a file, and creates its directory if necessary.
     pub(crate) fn write(&self, file: &str, text: &str) {
         fs::create_dir_all(self.path(file).parent().unwrap()).unwrap();
         fs::write(self.path(file), text).unwrap();
@@ -101,12 +110,14 @@ impl Project {
         fs::write(self.path("src/module.ts"), source).unwrap();
     }
 
+    /// Returns a command that runs in the project.
     pub(crate) fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(program.as_ref());
         command.current_dir(&self.directory);
         command
     }
 
+    /// Returns a command that runs a program from `node_modules`, such as `tsc`.
     pub(crate) fn tool(&self, name: &str) -> Command {
         self.command(self.path("node_modules/.bin").join(name))
     }
@@ -117,7 +128,7 @@ impl Project {
         quorate
     }
 
-    /// Returns the path of the module.
+    /// Builds the module, and returns the path of its file.
     pub(crate) fn build(&self) -> String {
         succeeded(&mut self.quorate(&["module", "build"]));
         self.path("target/counter.wasm").display().to_string()

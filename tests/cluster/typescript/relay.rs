@@ -1,4 +1,7 @@
-//! `quorate relay` between two partitions of the template `partitioned`.
+//! Runs `quorate relay` between two partitions of the TypeScript template `partitioned`, which is a bank.
+//!
+//! A transfer to the other partition debits the sender at once, and leaves a message in an outbox. The relay
+//! carries that message across. The final balances show whether each message has arrived exactly once.
 
 use std::process::Stdio;
 
@@ -9,9 +12,10 @@ use serde_json::{Value, json};
 
 use super::project::{Project, succeeded};
 
+/// The initial balance of both accounts.
 const DEPOSIT: u64 = 1_000_000;
 
-/// A cluster of `quorate dev` with one account.
+/// A cluster of `quorate dev` with one node, and the one account that it holds.
 struct Partition {
     _dev: Process,
     endpoint: String,
@@ -26,7 +30,7 @@ impl Partition {
         dev.args(["--module", module]).env("TMPDIR", project.path("")).stdin(Stdio::null());
         let (dev, mut lines) = Process::with_output(&mut dev);
         assert!(lines.any(|line| line.unwrap() == "ready"));
-        // The cluster must be able to print more.
+        // Keep reading the output, so that the process never blocks on its pipe.
         std::thread::spawn(move || lines.count());
         let endpoint = format!("tcp://127.0.0.1:{port}");
         let builder = Client::builder([endpoint.clone()]).call_timeout(DEADLINE);
@@ -51,6 +55,7 @@ impl Partition {
         (1..=count).sum()
     }
 
+    /// Waits until the outbox of this partition is empty.
     async fn wait_until_sent(&self) {
         let is_empty = async || {
             let outbox = self.query(json!({ "quorate.outbox": null })).await;
@@ -70,6 +75,8 @@ async fn each_message_arrives_once_although_the_relay_is_killed() {
     let module = project.build();
     let alice = Partition::start(&project, &module, "alice").await;
     let carol = Partition::start(&project, &module, "carol").await;
+
+    // Make the two clusters a service, and open an account in each.
     let table = |partition: &Partition| {
         format!("[[services.bank.partitions]]\nendpoints = ['{}']\n", partition.endpoint)
     };
@@ -84,19 +91,22 @@ async fn each_message_arrives_once_although_the_relay_is_killed() {
         partition.call(json!({ "deposit": { "account": account, "amount": DEPOSIT } })).await;
     }
 
-    // These messages wait for the relay, and travel in batches.
+    // No relay runs yet, so these messages wait, and later travel in batches.
     let mut to_carol = alice.transfer("carol", 100).await;
     let mut to_alice = carol.transfer("alice", 20).await;
     // Nobody has this account in Carol's partition, so the money must come back.
     let mut names = ["bob", "dave", "erin", "frank"].into_iter();
     let nobody = names.find(|name| quorate_guest::partition_of(name, 2) == 2).unwrap();
     alice.transfer(nobody, 10).await;
+
+    // Start a relay, and kill it while it has work.
     let relay = Process::spawn(&mut project.quorate(&["relay"]));
     wait_until("the first money arrives", async || carol.balance().await != DEPOSIT - to_alice)
         .await;
     to_carol += alice.transfer("carol", 30).await;
     drop(relay);
 
+    // A second relay delivers the rest.
     to_alice += carol.transfer("alice", 30).await;
     let _relay = Process::spawn(&mut project.quorate(&["relay"]));
     alice.wait_until_sent().await;
@@ -104,6 +114,7 @@ async fn each_message_arrives_once_although_the_relay_is_killed() {
     to_carol += alice.transfer("carol", 1).await;
     alice.wait_until_sent().await;
     carol.wait_until_sent().await;
+
     assert_eq!(alice.balance().await, DEPOSIT - to_carol + to_alice);
     assert_eq!(carol.balance().await, DEPOSIT + to_carol - to_alice);
 }

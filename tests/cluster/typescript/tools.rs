@@ -1,4 +1,5 @@
-//! `quorate new`, `module build`, `module test` and `dev --watch`, as an author uses them.
+//! Tests `quorate new`, `module build`, `module test` and `dev --watch` for TypeScript, as a module's author uses
+//! them.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
@@ -12,7 +13,8 @@ use quorate_tests::{Process, Profile, free_ports, quorate_binary};
 use super::guest_js;
 use super::project::{Project, run, succeeded};
 
-/// Line 5 throws if `text` is empty.
+/// A module with the command `shout`. The tests name its lines: line 5 throws if `text` is empty, and an appended
+/// line is line 12.
 const ECHO: &str = r#"import { command, defineModule, t } from "quorate";
 
 function shout(text: string): string {
@@ -29,6 +31,7 @@ export default defineModule({
 #[test]
 fn failed_build_names_its_cause() {
     let project = Project::counter();
+    // A type error, a forbidden import, and two failures while the module is loaded.
     for (line, expected) in [
         (r#"const count: number = "one";"#, "src/module.ts(12,7): error TS2322"),
         (r#"import "node:fs";"#, r#"a module cannot import "node:fs""#),
@@ -44,6 +47,8 @@ fn failed_build_names_its_cause() {
         assert_eq!(code, Some(1));
         assert!(!project.path("target/counter.wasm").exists());
     }
+
+    // The package's name becomes the module's name, which must be valid.
     fs::write(project.path("package.json"), r#"{"name":"@mine/Counter"}"#).unwrap();
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
     assert!(code == Some(2) && text.contains(r#"package.json: "name""#), "{text}");
@@ -63,26 +68,32 @@ fn too_large_module_names_its_largest_inputs() {
 #[test]
 fn missing_tool_or_template_is_named() {
     let project = Project::without_packages("counter");
+
+    // Node.js is missing.
     let (_, text) = run(project.quorate(&["module", "build"]).env("PATH", "/nowhere"));
     assert!(
         text.contains("error[toolchain-missing]") && text.contains("install Node.js"),
         "{text}"
     );
 
+    // The template exists only in Rust.
     let (code, text) =
         run(&mut project.quorate(&["new", "a", "--language", "ts", "--template", "kv"]));
     assert!(code == Some(2) && text.contains("no template kv in TypeScript"), "{text}");
     assert!(!project.path("a").exists());
 
+    // The project's packages are not installed.
     let (_, text) = run(project.quorate(&["module", "test"]).env_remove("NODE_PATH"));
     assert!(text.contains("error[toolchain-missing]") && text.contains("npm install"), "{text}");
 }
 
-/// Returns a `PATH` with `quorate` in `directory`, and without Rust.
+/// Fills `directory` with links to the CLI and to the few programs that npm needs. Returns it as a `PATH` without
+/// Rust.
 fn path_without_rust(directory: &Path) -> OsString {
     let path = env::var_os("PATH").unwrap();
     for program in ["node", "npm", "sh", "env"] {
-        let found = env::split_paths(&path).map(|it| it.join(program)).find(|it| it.exists());
+        let mut candidates = env::split_paths(&path).map(|entry| entry.join(program));
+        let found = candidates.find(|file| file.exists());
         symlink(found.unwrap(), directory.join(program)).unwrap();
     }
     symlink(quorate_binary(Profile::current()).unwrap(), directory.join("quorate")).unwrap();
@@ -103,6 +114,8 @@ fn templates_pass_their_tests_without_rust() {
         for step in ["install", "test"] {
             succeeded(project.command("npm").arg(step).env("PATH", &path).env_remove("CARGO"));
         }
+
+        // A failed test fails the command, and is named with its line.
         let failing =
             "import { test } from 'node:test';\ntest('wrong', () => { throw new Error(); });";
         fs::write(project.path("tests/wrong.test.ts"), failing).unwrap();
@@ -114,10 +127,12 @@ fn templates_pass_their_tests_without_rust() {
 #[test]
 #[ignore = "soak"]
 fn builds_in_two_directories_are_equal() {
-    let (first, second) = (Project::counter(), Project::counter());
+    let first = Project::counter();
+    let second = Project::counter();
     let module = first.build();
     assert!(fs::read(&module).unwrap() == fs::read(second.build()).unwrap());
 
+    // The module names its runtime, has no leftover exports, and has a schema for clients.
     let inspected = succeeded(&mut first.quorate(&["module", "inspect", &module]));
     assert!(inspected.contains("QuickJS-ng 0."), "{inspected}");
     assert!(!inspected.contains("build_") && !inspected.contains("_user_"), "{inspected}");
@@ -125,6 +140,7 @@ fn builds_in_two_directories_are_equal() {
     assert!(client.contains("add("), "{client}");
 }
 
+/// Reads lines of output until they contain `text`.
 #[track_caller]
 fn wait_for(lines: &Receiver<String>, text: &str) {
     let mut output = String::new();
@@ -140,6 +156,8 @@ fn saved_file_is_built_and_deployed() {
     let project = Project::counter();
     let manifest = r#"{"name":"echo","version":"0.1.0","type":"module","quorate":{"clients":["web/echo.ts"]}}"#;
     fs::write(project.path("package.json"), manifest).unwrap();
+
+    // Start `quorate dev --watch` with a type error in the module.
     project.set_module(&ECHO.replace("text: string", "text: number"));
     let port = free_ports().to_string();
     let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port]);
@@ -151,6 +169,7 @@ fn saved_file_is_built_and_deployed() {
     };
     wait_for(&lines, "not deployed");
 
+    // After the fix, the cluster starts, the client is generated, and logs and traps are printed.
     project.set_module(ECHO);
     wait_for(&lines, "ready\n");
     assert!(fs::read_to_string(project.path("web/echo.ts")).unwrap().contains("shout("));
@@ -159,6 +178,7 @@ fn saved_file_is_built_and_deployed() {
     assert!(call(r#"{"shout":""}"#).contains("panicked"));
     wait_for(&lines, "panicked at src/module.ts:5: RangeError: nothing to shout");
 
+    // Another save replaces the running module.
     project.set_module(&ECHO.replace("}!", "}!!"));
     wait_for(&lines, "built and deployed echo");
     assert_eq!(call(r#"{"shout":"a"}"#).trim(), r#""a!!""#);

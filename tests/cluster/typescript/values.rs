@@ -1,4 +1,8 @@
-//! Values, tables and indexes in TypeScript, in the real engine. A map in Rust is the model.
+//! Tests how the library for TypeScript stores values, tables and indexes, in the real engine.
+//!
+//! The tests send snippets of JavaScript to a module that evaluates them ([`Probe`]; its helpers are in
+//! `guest-js/tests/probe/`). For the random test, `values/model.rs` writes each snippet, and computes in Rust which
+//! bytes it must store.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
 
@@ -15,6 +19,7 @@ use super::{number, probe};
 
 const CASES: u64 = 200;
 
+/// Returns all keys and values that the module has stored.
 fn stored(probe: &mut Probe) -> BTreeMap<Vec<u8>, String> {
     let entries = probe.step(json!({ "step": "data" }))["ok"].take();
     let entries: Vec<(String, String)> = serde_json::from_value(entries).unwrap();
@@ -27,7 +32,7 @@ fn stored(probe: &mut Probe) -> BTreeMap<Vec<u8>, String> {
 fn random_tables_equal_their_model() {
     let mut probe = probe();
     let first = number("QUORATE_SEED", 0);
-    for seed in (0..number("QUORATE_CASES", CASES)).map(|at| first.wrapping_add(at)) {
+    for seed in (0..number("QUORATE_CASES", CASES)).map(|case| first.wrapping_add(case)) {
         let Case { program, data } = Case::draw(seed);
         let repeat = format!("QUORATE_SEED={seed} QUORATE_CASES=1");
         if let Err(answer) = probe.run(&program) {
@@ -40,15 +45,21 @@ fn random_tables_equal_their_model() {
 #[test]
 fn examples_of_types_and_collections_hold() {
     let mut probe = probe();
+
+    // Run each example that the probe module has, and report all failures together.
     let names = probe.run("return Object.keys(examples)").unwrap();
     let names = names.as_array().unwrap();
     assert!(names.len() >= 10);
-    let run =
-        |name| Some(format!("{name}: {}", probe.run(&format!("examples[{name}](cx)")).err()?));
-    let failures: Vec<_> = names.iter().filter_map(run).collect();
+    let mut failures = Vec::new();
+    for name in names {
+        if let Err(answer) = probe.run(&format!("examples[{name}](cx)")) {
+            failures.push(format!("{name}: {answer}"));
+        }
+    }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 
-    // These end the operation, although the program catches their exceptions.
+    // An index function that reads more than its row, and a stray promise, each cause a trap. The program cannot
+    // catch it, and none of its writes remain.
     let rows = "const rows = table('rows', t.u8(), t.u8()); rows.set(cx, 0, 0);";
     let index = |field| format!("rows.index('byLuck', t.int(), () => {field}).set(cx, 1, 1)");
     let impure = "the function of the index rows-by-luck may use only its row";

@@ -1,8 +1,18 @@
-//! Workers in each language, and webhooks, for the typed jobs of one module on real nodes.
+//! Tests workers in TypeScript, Python and Rust, `quorate work`, and webhooks, with the typed jobs of one module.
 //!
-//! The amount of a charge tells a worker what to do: 1 succeeds, 2 fails once, 3 is given up, and 4 takes longer
-//! than its lease. 5 blocks the whole worker for that long, and 6 fails with something that is no usual error.
-//! At 7, the receiver of webhooks asks for a pause.
+//! The module (`guest-js/tests/modules/payments.ts`) runs in `quorate dev --watch`. Its command `charge` submits a
+//! job, and its query `outcomes` has a line for each job that has ended. The amount of a charge tells the worker
+//! what to do:
+//!
+//! | amount | behaviour of the worker |
+//! |---|---|
+//! | 1 | succeeds |
+//! | 2 | fails at the first attempt |
+//! | 3 | gives up |
+//! | 4 | takes longer than the lease |
+//! | 5 | blocks its whole process for that long |
+//! | 6 | fails with something that is not an ordinary error |
+//! | 7 | as the receiver of a webhook, asks for a backoff |
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -27,15 +37,20 @@ use super::project::Project;
 use crate::interop::environment::Environment;
 
 const CHARGES: TypedJobs<Value, Value> = TypedJobs::new("charges");
+/// Tells `quorate dev --watch` to generate two clients, and to run the worker in TypeScript.
 const PACKAGE: &str = r#"{"name":"payments","version":"0.1.0","type":"module",
   "quorate":{"clients":["worker/client.ts","client.py"],"worker":"worker/main.ts"}}"#;
 const MODULE: &str = include_str!("../../../guest-js/tests/modules/payments.ts");
+/// The worker for `quorate work --exec`. It reads the amount from standard input, and knows the amounts 1 to 3.
 const SCRIPT: &str = r#"case "$(tr -dc 0-9).$QUORATE_ATTEMPT" in 2.1) exit 2;; 3.*) exit 3;; esac
 echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
 const WORKER: &str = include_str!("workers/main.ts");
+/// The key that signs webhooks.
 const SECRET: [u8; 32] = [7; 32];
+/// Longer than the module's lease of three seconds.
 const SLOW: Duration = Duration::from_secs(4);
 
+/// Reads output until a line contains `text`.
 fn wait_for_line(lines: &Receiver<String>, text: &str) {
     // A debug build compiles QuickJS for a long time.
     let mut lines = std::iter::from_fn(|| lines.recv_timeout(Duration::from_secs(600)).ok());
@@ -47,20 +62,23 @@ async fn call(client: &Client, command: Value) -> Value {
     serde_json::from_slice(&applied.response).unwrap()
 }
 
+/// Submits a job, and returns its number, which counts from 1.
 async fn charge(client: &Client, amount: u64) -> usize {
     serde_json::from_value(call(client, json!({ "charge": { "amount": amount } })).await).unwrap()
 }
 
-/// Waits for the outcomes of all jobs up to `last`.
+/// Waits until all jobs up to the number `last` have ended, and returns their outcomes in order.
 async fn outcomes(client: &Client, last: usize) -> Vec<String> {
     let all = async || {
         let answer = client.query_bytes(br#""outcomes""#.to_vec()).await.unwrap().answer;
-        Some(serde_json::from_slice::<Vec<String>>(&answer).unwrap()).filter(|it| it.len() == last)
+        let outcomes: Vec<String> = serde_json::from_slice(&answer).unwrap();
+        if outcomes.len() == last { Some(outcomes) } else { None }
     };
     wait_for("all jobs have ended", all).await.unwrap()
 }
 
-/// Submits jobs that end at once in each way, and one whose result the module cannot take at first.
+/// Checks that the running worker reports success, failure and giving up. `declined` is its outcome for the amount
+/// 3.
 async fn check_results(client: &Client, declined: &str) {
     let amounts = [[1, 2, 3].as_slice(), &[1; 12]].concat();
     let mut last = 0;
@@ -71,6 +89,7 @@ async fn check_results(client: &Client, declined: &str) {
     let expected = [[paid, "paid 2: attempt 2", declined].as_slice(), &[paid; 12]].concat();
     assert_eq!(outcomes(client, last).await[last - amounts.len()..], expected);
 
+    // While the module traps on a result, the result is kept. It is delivered later, without a second attempt.
     call(client, json!({ "set-fault": { "kind": "trap" } })).await;
     let last = charge(client, 1).await;
     let is_kept = async || {
@@ -82,14 +101,14 @@ async fn check_results(client: &Client, declined: &str) {
     assert_eq!(outcomes(client, last).await[last - 1], paid);
 }
 
-/// Submits a job that takes longer than its lease.
+/// Checks that the worker renews its lease, so that a slow job needs only one attempt.
 async fn check_renewal(client: &Client) {
     let last = charge(client, 4).await;
     assert_eq!(outcomes(client, last).await[last - 1], "paid 4: attempt 1");
 }
 
-/// Submits a job that blocks the worker, and one that fails in an unusual way at each attempt.
-async fn check_habits(client: &Client, lines: &Receiver<String>, error: &str) {
+/// Checks that a job which blocks the worker runs only once, and that an unusual failure is reported as `error`.
+async fn check_unusual_handlers(client: &Client, lines: &Receiver<String>, error: &str) {
     lines.try_iter().for_each(drop);
     let last = charge(client, 5).await;
     assert_eq!(outcomes(client, last).await[last - 1], "paid 5: attempt 1");
@@ -107,9 +126,12 @@ async fn check_stop(client: &Client, lines: &Receiver<String>, stop: impl FnOnce
     assert_eq!(outcomes(client, last).await[last - 1], "paid 4: attempt 1");
 }
 
-/// Answers a webhook. `keys` has the idempotency keys of all earlier ones.
+/// Plays the receiver of webhooks: checks one request, and answers as its payload says.
+///
+/// `keys` has the idempotency keys of all earlier requests, from which the number of the attempt follows.
 async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
     }
@@ -118,14 +140,20 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     };
     let mut body = vec![0; header("content-length").parse().unwrap()];
     stream.read_exact(&mut body).await.unwrap();
-    let (key, body) = (header("idempotency-key"), String::from_utf8(body).unwrap());
+    let key = header("idempotency-key");
+    let body = String::from_utf8(body).unwrap();
+
+    // The request is signed, and has the header from the command line.
     let signed = format!("{}.{}.{body}", header("webhook-id"), header("webhook-timestamp"));
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
     assert_eq!(header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
     assert_eq!(header("authorization"), "Bearer shop");
+
     keys.lock().unwrap().push(key.to_owned());
     let attempt = keys.lock().unwrap().iter().filter(|other| *other == key).count();
     let payload: Value = serde_json::from_str(&body).unwrap();
+
+    // A mail gets an awkward response: not UTF-8, long, too long, or shorter than its header says.
     if let Some(mail) = payload.as_str() {
         let (length, body) = match mail {
             "binary" => (2, vec![0xff; 2]),
@@ -137,12 +165,13 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
         // The worker need not read all of it.
         return drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
     }
+
     let amount = payload["amount"].as_u64().unwrap();
     if amount == 4 {
         tokio::time::sleep(SLOW).await;
     }
     if amount == 7 {
-        // The pause is longer than the lease, and than the backoff.
+        // The requested delay is longer than the lease, and than the job's own backoff.
         static BUSY_SINCE: OnceLock<Instant> = OnceLock::new();
         if BUSY_SINCE.get_or_init(Instant::now).elapsed() < SLOW {
             let busy = "HTTP/1.1 429 \r\nretry-after: 4\r\ncontent-length: 0\r\n\r\n";
@@ -165,11 +194,13 @@ struct Payments {
     lines: Receiver<String>,
     project: Project,
     endpoints: [String; 3],
+    /// The HTTP API of the first node.
     url: String,
     client: Client,
 }
 
 impl Payments {
+    /// Starts three nodes with this source of the module, and waits until the worker in TypeScript runs.
     async fn start(module: &str) -> Self {
         let project = Project::counter();
         project.set_module(module);
@@ -181,6 +212,7 @@ impl Payments {
         std::fs::create_dir(project.path("worker/node_modules")).unwrap();
         symlink(project.path("shared"), project.path("worker/node_modules/shared")).unwrap();
         project.write("main.py", include_str!("workers/main.py"));
+
         let port = free_ports();
         let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port.to_string()]);
         dev.env("TMPDIR", project.path(""));
@@ -198,12 +230,14 @@ impl Payments {
         self.project.write("worker/main.ts", "console.log('version 2');");
     }
 
+    /// Starts `workers/main.py`, and returns the process and its output.
     fn python_worker(&self, arguments: &[&str]) -> (Process, Receiver<String>) {
         let mut python = self.project.command("python3");
         python.args(["main.py", &self.url]).args(arguments);
         Process::with_log(python)
     }
 
+    /// Starts a worker in Rust, as a task of this process. It knows the amounts 1 to 4.
     fn rust_worker(&self) -> RustWorker {
         let (stop, stopped) = oneshot::channel::<()>();
         let (began, lines) = std::sync::mpsc::channel();
@@ -227,15 +261,18 @@ impl Payments {
     }
 }
 
+/// A running worker in Rust.
 struct RustWorker {
     task: JoinHandle<()>,
+    /// Asks the worker to finish its jobs and end.
     stop: oneshot::Sender<()>,
+    /// Has `began AMOUNT` for each attempt, like the output of the other workers.
     lines: Receiver<String>,
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_worker_reports_the_outcome_of_each_job() {
-    // No lease expires. So a busy computer causes no second attempt, and a job whose result is dropped never ends.
+    // No lease expires. So a busy machine causes no second attempt, and a job whose result is dropped never ends.
     let module = MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,");
     assert_ne!(module, MODULE);
     let payments = Payments::start(&module).await;
@@ -271,11 +308,13 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     let payments = Payments::start(MODULE).await;
     let Payments { lines, project, endpoints, client, .. } = &payments;
 
+    // The worker in TypeScript.
     check_renewal(client).await;
-    check_habits(client, lines, r#"no payment: {"status":"402"}"#).await;
+    check_unusual_handlers(client, lines, r#"no payment: {"status":"402"}"#).await;
     check_stop(client, lines, || payments.replace_worker()).await;
     wait_for_line(lines, "worker version 2");
 
+    // The workers in Python, first with threads and then with asyncio.
     let mut mypy = Environment::mypy().command();
     mypy.args(["-m", "mypy", "--strict", "main.py"]).current_dir(project.path(""));
     quorate_tests::succeed(&mut mypy);
@@ -284,15 +323,17 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     check_stop(client, &lines, || python.signal(Signal::TERM)).await;
     assert!(python.wait().unwrap().success());
     let (mut python, lines) = payments.python_worker(&["async"]);
-    check_habits(client, &lines, "the handler was cancelled").await;
+    check_unusual_handlers(client, &lines, "the handler was cancelled").await;
     python.signal(Signal::TERM);
     assert!(python.wait().unwrap().success());
 
+    // The worker in Rust.
     let rust = payments.rust_worker();
     check_renewal(client).await;
     check_stop(client, &rust.lines, || rust.stop.send(()).unwrap()).await;
     rust.task.await.unwrap();
 
+    // Webhooks: `quorate work --post` sends each job to a server in this test.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}?shop=1", listener.local_addr().unwrap());
     let work = |name| {
@@ -322,6 +363,8 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
         () = server => {}
         () = checks => {}
     }
+
+    // The output of a program is ignored in the same way.
     let exec = project.quorate(&["work", "mails", "--exec", "sh", "--endpoints", &endpoints[0]]);
     check_ignored_output(client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
 }
@@ -334,6 +377,8 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
     let Payments { lines, project, endpoints, url, client, .. } = &payments;
     payments.replace_worker();
     wait_for_line(lines, "worker version 2");
+
+    // Prepare three workers as processes of their own: in TypeScript, in Python, and `quorate work`.
     project.write("worker/other.ts", WORKER);
     let bundle = "require('esbuild').buildSync({ entryPoints: ['worker/other.ts'], bundle: true, \
                   format: 'esm', outfile: 'other.mjs' })";
@@ -347,6 +392,7 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
     let mut program = project.quorate(&["work", "charges", "--exec", script]);
     program.args(["--endpoints", &endpoints[0], "--session-timeout", "10m"]);
 
+    // Waits until an open job has this state.
     let job_is = async |state: &str| {
         let has_state = async || {
             let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
@@ -355,10 +401,12 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
         wait_for(&format!("the job is {state}"), has_state).await.unwrap();
     };
     for command in [typescript, python, program] {
+        // A first job shows that the worker is connected.
         let (worker, lines) = Process::with_log(command);
         let last = charge(client, 1).await;
         outcomes(client, last).await;
 
+        // The job of a silent worker is taken back. It has not begun, so that costs no attempt.
         worker.signal(Signal::STOP);
         let last = charge(client, 1).await;
         job_is("waiting").await;

@@ -1,4 +1,6 @@
-//! An OpenID Connect provider on the loopback address, with only the two documents that a node reads.
+//! A fake OpenID Connect provider on the loopback address, and keys that sign tokens (JWTs).
+//!
+//! The provider serves only the two documents that a node reads: its configuration, and its public keys.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -16,14 +18,17 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
+/// Encodes bytes as in a JWT: URL-safe, and without padding.
 pub(super) fn base64(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
+/// Returns the Unix time in seconds.
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
+/// Returns a JWT with any header, claims and signature.
 pub(super) fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let message = [header, claims].map(|part| base64(part.to_string())).join(".");
     format!("{message}.{}", base64(sign(message.as_bytes())))
@@ -31,7 +36,9 @@ pub(super) fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<
 
 type Sign = Box<dyn Fn(&[u8]) -> Vec<u8>>;
 
+/// A key pair of the provider.
 pub(crate) struct Key {
+    /// The public key as a JWK.
     pub(super) public: Value,
     pub(super) sign: Sign,
 }
@@ -57,14 +64,18 @@ impl Key {
         let random = SystemRandom::new();
         let secret = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, secret.as_ref(), &random).unwrap();
+        // The public key is one byte for its format, and then both coordinates.
         let (x, y) = pair.public_key().as_ref()[1..].split_at(bits / 8);
-        let (curve, name, x, y) = (format!("P-{bits}"), format!("ES{bits}"), base64(x), base64(y));
+        let [x, y] = [x, y].map(base64);
+        let curve = format!("P-{bits}");
+        let name = format!("ES{bits}");
         let public = json!({"kty": "EC", "crv": curve, "alg": name, "kid": id, "x": x, "y": y});
         let sign = move |message: &[u8]| pair.sign(&random, message).unwrap().as_ref().to_vec();
         Self { public, sign: Box::new(sign) }
     }
 
-    /// ring cannot generate RSA keys, so Node.js does. Returns the same key for each algorithm.
+    /// Returns the same RSA key for each algorithm, with the algorithm's name as its id. Node.js generates the key,
+    /// because ring cannot.
     pub(super) fn rsa<const N: usize>(algorithms: [&str; N]) -> [Self; N] {
         let script = "process.stdout.write(crypto.generateKeyPairSync('rsa', { modulusLength: 2048 })\
                       .privateKey.export({ type: 'pkcs8', format: 'der' }))";
@@ -83,7 +94,7 @@ impl Key {
             let public =
                 json!({"kty": "RSA", "alg": name, "kid": name, "n": base64(n), "e": base64(e)});
             let sign = move |message: &[u8]| {
-                let mut signature = vec![0; 256];
+                let mut signature = vec![0; 2048 / 8];
                 pair.sign(padding, &SystemRandom::new(), message, &mut signature).unwrap();
                 signature
             };
@@ -91,6 +102,7 @@ impl Key {
         })
     }
 
+    /// Returns a JWT whose header names this key.
     pub(crate) fn token(&self, claims: &Value) -> String {
         token(&json!({"alg": self.public["alg"], "kid": self.public["kid"]}), claims, &self.sign)
     }
@@ -100,6 +112,7 @@ impl Key {
 struct State {
     /// `None` while the provider is down.
     keys: Option<Value>,
+    /// How often the keys were fetched.
     key_requests: usize,
 }
 
@@ -109,6 +122,7 @@ pub(crate) struct Provider {
 }
 
 impl Provider {
+    /// Starts a provider that publishes these keys.
     pub(crate) async fn start(keys: &[&Key]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}/realm", listener.local_addr().unwrap());
@@ -117,7 +131,9 @@ impl Provider {
         let state = Arc::clone(&provider.state);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (mut stream, mut head) = (BufReader::new(stream), String::new());
+                let mut stream = BufReader::new(stream);
+                let mut head = String::new();
+                // The head ends with an empty line, which has two bytes.
                 while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 2) {}
                 let response = state.lock().unwrap().respond(&issuer, &head);
                 drop(stream.write_all(response.as_bytes()).await);
@@ -126,11 +142,13 @@ impl Provider {
         provider
     }
 
+    /// Replaces the published keys.
     pub(super) fn publish(&self, keys: &[&Key]) {
         let keys: Vec<_> = keys.iter().map(|key| &key.public).collect();
         self.state.lock().unwrap().keys = Some(json!({"keys": keys}));
     }
 
+    /// Lets all requests fail with status 502.
     pub(super) fn go_down(&self) {
         self.state.lock().unwrap().keys = None;
     }
@@ -139,12 +157,12 @@ impl Provider {
         self.state.lock().unwrap().key_requests
     }
 
-    /// Returns the claims of a valid token.
+    /// Returns the claims of a valid token for the user `id`.
     pub(crate) fn claims(&self, id: &str) -> Value {
         json!({"iss": self.issuer, "aud": "orders", "sub": id, "exp": now() + 3600})
     }
 
-    /// Returns the table `[users]` of a node.
+    /// Returns the table `[users]` for the configuration of a node that trusts this provider.
     pub(crate) fn table(&self) -> String {
         format!("[users]\nissuer = '{}'\naudience = 'orders'\nclaims = ['role']\n", self.issuer)
     }

@@ -1,4 +1,8 @@
-//! Tokens in the form of common providers, each with the settings that the manual shows.
+//! Checks the settings that docs/run/login-provider.md shows for common login providers.
+//!
+//! A provider signs several kinds of token with the same key, such as ID tokens and the tokens of other
+//! applications. With the manual's settings, only one kind may sign a user in. No real provider is called: the
+//! tests sign tokens that have the form of each provider's.
 
 use std::fs;
 use std::sync::Arc;
@@ -18,130 +22,159 @@ use crate::live::start;
 
 const MANUAL: &str = include_str!("../../../docs/run/login-provider.md");
 
-/// Returns the name, the issuer and the other settings of each provider in the manual.
-fn rows() -> Vec<(&'static str, &'static str, String)> {
+/// The status for a token that is accepted: the request gets as far as the missing node.
+const ACCEPTED: u16 = 503;
+const REFUSED: u16 = 401;
+
+/// A row of the manual's table of providers.
+struct Row {
+    name: &'static str,
+    issuer: &'static str,
+    /// The other settings of the table `[users]`, as lines of TOML.
+    lines: String,
+}
+
+fn rows() -> Vec<Row> {
     let (_, table) = MANUAL.split_once("| provider | `issuer` |").unwrap();
     let row = |line: &'static str| {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
-        (cells[1], cells[2].trim_matches('`'), cells[3].replace("`, `", "\n").replace('`', ""))
+        Row {
+            name: cells[1],
+            issuer: cells[2].trim_matches('`'),
+            lines: cells[3].replace("`, `", "\n").replace('`', ""),
+        }
     };
     table.lines().skip(2).take_while(|line| !line.is_empty()).map(row).collect()
 }
 
-/// Returns the algorithm, the `typ` in the header, the claims of the tokens that sign in, and those of other tokens.
-fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Value) {
+/// The tokens that a provider issues.
+struct Tokens {
+    algorithm: &'static str,
+    /// The field `typ` of the header.
+    kind: Option<&'static str>,
+    /// An array with the claims of each token that must sign a user in.
+    good: Value,
+    /// An array with the claims of each token that must be refused.
+    bad: Value,
+}
+
+/// Returns the tokens of a provider. Words in capitals are the placeholders of the manual.
+fn tokens_of(provider: &str) -> Tokens {
     let jwt = Some("JWT");
     match provider {
-        "Auth0" => (
-            "RS256",
-            jwt,
-            json!([{"aud": ["API", "https://HOST/userinfo"], "azp": "CLIENT", "scope": "openid"}]),
-            json!([{"aud": "CLIENT", "nonce": "n", "sid": "s"}, {"aud": "API", "azp": "OTHER"}]),
-        ),
-        "authentik" => (
-            "RS256",
-            jwt,
-            json!([{"aud": "CLIENT", "azp": "CLIENT", "uid": "u", "nonce": "n", "auth_time": 1}]),
-            json!([{"aud": "CLIENT", "nonce": "n", "auth_time": 1}]),
-        ),
-        "Clerk" => (
-            "RS256",
-            jwt,
-            json!([{"azp": "https://PAGE", "sid": "s", "sts": "active", "fva": [7, -1], "v": 2, "nbf": 1}]),
-            json!([
+        "Auth0" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": ["API", "https://HOST/userinfo"], "azp": "CLIENT", "scope": "openid"}]),
+            bad: json!([{"aud": "CLIENT", "nonce": "n", "sid": "s"}, {"aud": "API", "azp": "OTHER"}]),
+        },
+        "authentik" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": "CLIENT", "azp": "CLIENT", "uid": "u", "nonce": "n", "auth_time": 1}]),
+            bad: json!([{"aud": "CLIENT", "nonce": "n", "auth_time": 1}]),
+        },
+        "Clerk" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"azp": "https://PAGE", "sid": "s", "sts": "active", "fva": [7, -1], "v": 2, "nbf": 1}]),
+            bad: json!([
                 {"azp": "https://OTHER", "sid": "s", "sts": "active"},
                 {"azp": "https://PAGE", "sid": "s", "sts": "pending"},
                 {"azp": "https://PAGE", "jti": "template"},
             ]),
-        ),
-        "Cognito" => (
-            "RS256",
-            None,
-            json!([{"client_id": "CLIENT", "token_use": "access", "username": "ann"}]),
-            json!([{"aud": "CLIENT", "token_use": "id"}, {"client_id": "OTHER", "token_use": "access"}]),
-        ),
-        "Dex" => {
-            ("RS256", None, json!([{"aud": "CLIENT", "at_hash": "h"}]), json!([{"aud": "OTHER"}]))
-        }
-        "Entra ID" => (
-            "RS256",
-            jwt,
-            json!([{"aud": "API", "azp": "CLIENT", "scp": "orders", "ver": "2.0"}]),
-            json!([
+        },
+        "Cognito" => Tokens {
+            algorithm: "RS256",
+            kind: None,
+            good: json!([{"client_id": "CLIENT", "token_use": "access", "username": "ann"}]),
+            bad: json!([{"aud": "CLIENT", "token_use": "id"}, {"client_id": "OTHER", "token_use": "access"}]),
+        },
+        "Dex" => Tokens {
+            algorithm: "RS256",
+            kind: None,
+            good: json!([{"aud": "CLIENT", "at_hash": "h"}]),
+            bad: json!([{"aud": "OTHER"}]),
+        },
+        "Entra ID" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": "API", "azp": "CLIENT", "scp": "orders", "ver": "2.0"}]),
+            bad: json!([
                 {"aud": "API", "nonce": "n", "ver": "2.0"},
                 {"aud": "API", "azp": "CLIENT", "idtyp": "app"},
                 {"aud": "API", "azp": "OTHER", "scp": "orders", "ver": "2.0"},
             ]),
-        ),
-        "Entra ID, version 1" => (
-            "RS256",
-            jwt,
-            json!([{"aud": "api://API", "appid": "CLIENT", "scp": "orders", "ver": "1.0"}]),
-            json!([
+        },
+        "Entra ID, version 1" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": "api://API", "appid": "CLIENT", "scp": "orders", "ver": "1.0"}]),
+            bad: json!([
                 {"aud": "CLIENT", "ver": "1.0"},
                 {"aud": "api://API", "appid": "CLIENT", "idtyp": "app"},
                 {"aud": "api://API", "appid": "OTHER", "scp": "orders", "ver": "1.0"},
             ]),
-        ),
-        "Firebase" => (
-            "RS256",
-            jwt,
-            json!([{"aud": "PROJECT", "email_verified": true, "firebase": {"sign_in_provider": "password"}}]),
-            json!([
+        },
+        "Firebase" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": "PROJECT", "email_verified": true, "firebase": {"sign_in_provider": "password"}}]),
+            bad: json!([
                 {"aud": "PROJECT", "email_verified": true, "iss": "https://session.firebase.google.com/PROJECT"},
                 {"aud": "PROJECT", "email_verified": false, "firebase": {"sign_in_provider": "password"}},
                 {"aud": "PROJECT", "firebase": {"sign_in_provider": "anonymous"}},
             ]),
-        ),
-        "Google" => (
-            "RS256",
-            jwt,
-            json!([
+        },
+        "Google" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([
                 {"aud": "CLIENT", "azp": "CLIENT"},
                 {"aud": "CLIENT", "azp": "CLIENT", "iss": "accounts.google.com"},
             ]),
-            json!([
+            bad: json!([
                 {"aud": "OTHER", "azp": "CLIENT"},
                 {"aud": "CLIENT", "azp": "CLIENT", "iss": "google.com"},
                 {"aud": "CLIENT", "azp": "SERVICE-ACCOUNT"},
             ]),
-        ),
-        "Keycloak" => (
-            "RS256",
-            jwt,
-            json!([{"aud": "account", "azp": "CLIENT", "typ": "Bearer"}]),
-            json!([
+        },
+        "Keycloak" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": "account", "azp": "CLIENT", "typ": "Bearer"}]),
+            bad: json!([
                 {"aud": "CLIENT", "azp": "CLIENT", "typ": "ID"},
                 {"azp": "CLIENT", "typ": "Offline"},
                 {"aud": "account", "azp": "OTHER", "typ": "Bearer"},
             ]),
-        ),
-        "Logto" => (
-            "ES384",
-            Some("at+jwt"),
-            json!([{"aud": "API", "client_id": "CLIENT", "scope": "", "jti": "j"}]),
-            json!([{"aud": "CLIENT", "at_hash": "h"}, {"aud": "API", "client_id": "OTHER"}]),
-        ),
-        "Supabase" => (
-            "ES256",
-            jwt,
-            json!([{"aud": "authenticated", "role": "authenticated", "is_anonymous": false}]),
-            json!([{"aud": "authenticated", "role": "authenticated", "is_anonymous": true}]),
-        ),
-        "Zitadel" => (
-            "RS256",
-            jwt,
-            json!([{"aud": ["CLIENT", "PROJECT"], "client_id": "CLIENT", "jti": "j", "nbf": 1}]),
-            json!([
+        },
+        "Logto" => Tokens {
+            algorithm: "ES384",
+            kind: Some("at+jwt"),
+            good: json!([{"aud": "API", "client_id": "CLIENT", "scope": "", "jti": "j"}]),
+            bad: json!([{"aud": "CLIENT", "at_hash": "h"}, {"aud": "API", "client_id": "OTHER"}]),
+        },
+        "Supabase" => Tokens {
+            algorithm: "ES256",
+            kind: jwt,
+            good: json!([{"aud": "authenticated", "role": "authenticated", "is_anonymous": false}]),
+            bad: json!([{"aud": "authenticated", "role": "authenticated", "is_anonymous": true}]),
+        },
+        "Zitadel" => Tokens {
+            algorithm: "RS256",
+            kind: jwt,
+            good: json!([{"aud": ["CLIENT", "PROJECT"], "client_id": "CLIENT", "jti": "j", "nbf": 1}]),
+            bad: json!([
                 {"aud": ["CLIENT", "PROJECT"], "azp": "CLIENT", "client_id": "CLIENT", "auth_time": 1},
                 {"aud": ["OTHER", "PROJECT"], "client_id": "OTHER", "jti": "j", "nbf": 1},
             ]),
-        ),
+        },
         _ => panic!("add a token of {provider}"),
     }
 }
 
-/// Returns the status for each token at an API without a node: 401, or 503 for a token that it accepts.
+/// Sends each token to an HTTP API that has no node behind it. Returns [`ACCEPTED`] or [`REFUSED`] for each.
 async fn statuses(users: UserOptions, tokens: &[String]) -> Vec<u16> {
     let (_stop, stopping) = watch::channel(false);
     let options = ApiOptions {
@@ -179,13 +212,17 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
     let directory = tempfile::tempdir().unwrap();
     let set = json!({"keys": keys.each_ref().map(|key| &key.public)});
     fs::write(directory.path().join("keys.json"), set.to_string()).unwrap();
+
     assert_eq!(rows().len(), 13);
-    for (name, issuer, lines) in rows() {
+    for Row { name, issuer, lines } in rows() {
+        // Load a configuration with the settings of this row.
         let file = directory.path().join("quorate.toml");
         let start = "[security]\nidentity = '.'\n[users]\nkeys = 'keys.json'";
         fs::write(&file, format!("{start}\nissuer = '{issuer}'\n{lines}")).unwrap();
         let config = load(&Layers { file: Some(file), overrides: Vec::new() }).unwrap().config;
-        let (algorithm, kind, good, bad) = tokens_of(name);
+
+        // Sign the provider's tokens. Their own claims override the common ones.
+        let Tokens { algorithm, kind, good, bad } = tokens_of(name);
         let key = keys.iter().find(|key| key.public["alg"] == algorithm).unwrap();
         let mut header = json!({"alg": algorithm, "kid": key.public["kid"], "typ": kind});
         header.as_object_mut().unwrap().retain(|_, value| !value.is_null());
@@ -196,7 +233,8 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
         };
         let [good, bad] = [good, bad].map(|list| list.as_array().unwrap().clone());
         let tokens: Vec<_> = good.iter().chain(&bad).map(sign).collect();
-        let expected = [vec![503; good.len()], vec![401; bad.len()]].concat();
+
+        let expected = [vec![ACCEPTED; good.len()], vec![REFUSED; bad.len()]].concat();
         assert_eq!(statuses(config.users.options(), &tokens).await, expected, "{name}");
     }
 }
@@ -208,6 +246,8 @@ async fn module_gets_nested_and_long_claims_with_every_algorithm() {
     let listed =
         "'groups', 'realm_access.roles', 'https://a.example/role', 'access.a.example.roles'";
     let (cluster, _module) = start(settings(1, provider.table().replace("'role'", listed))).await;
+
+    // The claims are long, nested, or have dots in their names. The module gets only the listed ones.
     let groups: Vec<_> = (0..200).map(|number| format!("{number:036}")).collect();
     let mut claims = provider.claims("ann");
     claims["groups"] = json!(groups);
@@ -218,8 +258,9 @@ async fn module_gets_nested_and_long_claims_with_every_algorithm() {
         "groups": groups, "realm_access.roles": ["staff"], "https://a.example/role": "owner",
         "access.a.example.roles": [],
     });
+
     for key in keys {
-        // The response to a command would count against the user's rate.
+        // The query `w` returns the user. The response to a command would count against the user's rate.
         let answer = post(&cluster, NODE, "/v1/query/w", &bearer(&key.token(&claims))).await;
         assert_eq!(
             answer,

@@ -1,4 +1,7 @@
-//! Visitors at a secure node behind a proxy.
+//! Tests what a visitor can reach at a secure node behind a proxy. A visitor is a person who has not signed in.
+//!
+//! The module is `public_till`, whose queries `c`, `p` and `w` are open to visitors. The query `d` is closed, as
+//! are all commands. `c` returns a counter, `p` traps, and `w` returns the user.
 
 use std::fs;
 
@@ -14,21 +17,25 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
     let module = directory.path().join("till.wasm");
     fs::write(&module, public_till(64)).unwrap();
-    let (module, tables) = (module.display().to_string(), "[http]\nvisitors = true".to_owned());
+    let module = module.display().to_string();
+    let tables = "[http]\nvisitors = true".to_owned();
     let cluster = Cluster::start_with(Settings { module, ..settings(1, tables) }).await.unwrap();
+
+    // A client sets the counter to 1. The error for a closed query is the model for all other refusals.
     assert_eq!(post(&cluster, NODE, "/v1/call/c", &client(&cluster)).await, (200, json!(1)));
     let (_, closed) = post(&cluster, NODE, "/v1/query/d", "").await;
     assert_eq!(closed["type"], "urn:quorate:unauthorized");
     let refusal = closed["detail"].as_str().unwrap();
 
+    // A visitor sends either no token, or the token `visitor`.
     for visitor in [String::new(), bearer("visitor")] {
         // The error for an unknown path lists all routes, so a new one must refuse, or be named here.
         let (_, unknown) = post(&cluster, NODE, "/v1/unknown", &visitor).await;
         let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
-        let mut lines: Vec<_> = words.filter(|word| word.starts_with('/')).collect();
-        assert!(lines.len() >= 9, "{unknown}");
-        lines.extend(["/v1/call/c", "/v1/stream/c"]);
-        for path in lines {
+        let mut paths: Vec<_> = words.filter(|word| word.starts_with('/')).collect();
+        assert!(paths.len() >= 9, "{unknown}");
+        paths.extend(["/v1/call/c", "/v1/stream/c"]);
+        for path in paths {
             for method in ["GET", "POST"] {
                 let response = request(&cluster, &format!("{method} {path}"), &visitor).await;
                 let is_open = ["/v1/query", "/v1/calls", "/v1/live"].contains(&path);
@@ -36,6 +43,8 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
                 assert!(is_open || response.contains(refusal), "{method} {path}: {response}");
             }
         }
+
+        // A public query works from the node's own origin, but not from a foreign page, and not in a session.
         let page = format!("{visitor}Origin: https://api.shop.example\r\n");
         for path in ["POST /v1/query/c", "POST /v1/query/c?stale"] {
             assert!(request(&cluster, path, &page).await.ends_with("\r\n1\n"), "{path}");
@@ -46,6 +55,8 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
             let headers = format!("{visitor}{header}\r\n");
             assert!(request(&cluster, "POST /v1/query/c", &headers).await.contains(expected));
         }
+
+        // The module sees no user, and the visitor sees no details of a trap.
         assert_eq!(post(&cluster, NODE, "/v1/query/w", &visitor).await, (200, Value::Null));
         let (status, trap) = post(&cluster, NODE, "/v1/query/p", &visitor).await;
         assert!(status == 500 && !trap.to_string().contains("wasm-trap"), "{trap}");
@@ -64,6 +75,8 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
             let (_, problem) = cluster.post(NODE, path, &visitor, body).await.unwrap();
             assert_eq!(problem.parse::<Value>().unwrap(), closed, "{path} {body}");
         }
+
+        // In a batch and in a stream of live queries, only the closed parts are refused.
         let calls = r#"[{"path":"/v1/query/c"},{"path":"/v1/query/d"},{"path":"/v1/call/c"}]"#;
         let (_, lines) = cluster.post(NODE, "/v1/calls", &visitor, calls).await.unwrap();
         assert!(lines.contains(r#"{"call":0,"status":200"#), "{lines}");
@@ -71,9 +84,13 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
         let mut events = open(&cluster, NODE, "/v1/live", &visitor, r#"{"c":"c","d":"d"}"#).await;
         let first = events.next().await.unwrap().data;
         assert_eq!(first, json!({"c": {"answer": 1}, "d": {"problem": closed}}));
+
+        // A visitor's request must be small.
         let large = format!("\"{}\"", "c".repeat(16 << 10));
         assert_eq!(cluster.post(NODE, "/v1/query", &visitor, &large).await.unwrap().0, 413);
     }
+
+    // A wrong token does not make its sender a visitor. No visitor has changed the counter.
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &bearer("wrong")).await.0, 401);
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(1)));
 }

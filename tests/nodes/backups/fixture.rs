@@ -1,4 +1,7 @@
-//! An archive in memory, and a copier that reads nodes in memory.
+//! The fixture of the backup tests: an archive in memory, and a copier that reads from nodes in memory.
+//!
+//! [`MemoryStore`] stands in for a directory or S3, and can fail or be slow. [`Backup`] holds such a store together with
+//! the copier's settings, and has a method for each thing that an operator does with an archive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,11 +29,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::memory::Cluster;
 
+/// An object store in memory, with faults that a test can set.
 #[derive(Debug, Default)]
 pub(super) struct MemoryStore {
     pub(super) objects: RefCell<BTreeMap<String, Bytes>>,
-    /// Moments before and after a change that pass until the copier freezes, like a killed process.
+    /// Simulates a kill. Each write or deletion has two *moments*, one before it and one after it. Once this many
+    /// moments have passed, the next one never ends.
     pub(super) moments_left: Cell<Option<u32>>,
+    /// While this is set, each request fails.
     pub(super) is_unreachable: Cell<bool>,
     /// Time before and after each change, and before each read.
     pub(super) latency: Cell<Duration>,
@@ -40,31 +46,33 @@ pub(super) struct MemoryStore {
 
 impl MemoryStore {
     async fn change(&self, change: impl FnOnce(&mut BTreeMap<String, Bytes>)) -> io::Result<()> {
-        self.reach()?;
+        self.check_reachable()?;
         self.pass_moment().await;
         change(&mut self.objects.borrow_mut());
         self.pass_moment().await;
         Ok(())
     }
 
-    async fn travel(&self) {
+    async fn wait_for_latency(&self) {
         if !self.latency.get().is_zero() {
             sleep(self.latency.get()).await;
         }
     }
 
+    /// Counts one moment, or waits forever if none is left.
     async fn pass_moment(&self) {
-        self.travel().await;
+        self.wait_for_latency().await;
         match self.moments_left.get() {
             Some(0) => pending().await,
             left => self.moments_left.set(left.map(|left| left - 1)),
         }
     }
 
-    fn reach(&self) -> io::Result<()> {
+    fn check_reachable(&self) -> io::Result<()> {
         if self.is_unreachable.get() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
+    /// Returns the paths of the objects that contain `part`, in ascending order.
     pub(super) fn paths(&self, part: &str) -> Vec<String> {
         self.objects.borrow().keys().filter(|path| path.contains(part)).cloned().collect()
     }
@@ -77,9 +85,9 @@ impl Store for MemoryStore {
     }
 
     async fn get(&self, path: &str) -> io::Result<Option<Bytes>> {
-        self.travel().await;
+        self.wait_for_latency().await;
         self.requests.update(|requests| requests + 1);
-        self.reach().map(|()| self.objects.borrow().get(path).cloned())
+        self.check_reachable().map(|()| self.objects.borrow().get(path).cloned())
     }
 
     async fn delete(&self, path: &str) -> io::Result<()> {
@@ -87,21 +95,24 @@ impl Store for MemoryStore {
     }
 
     async fn list(&self, visit: &mut dyn for<'p> FnMut(&'p str, u64)) -> io::Result<()> {
-        self.travel().await;
-        self.reach()?;
+        self.wait_for_latency().await;
+        self.check_reachable()?;
+        // S3 lists 1000 objects per request.
         self.requests.update(|requests| requests + 1 + self.objects.borrow().len() / 1000);
         self.objects.borrow().iter().for_each(|(path, bytes)| visit(path, bytes.len() as u64));
         Ok(())
     }
 }
 
+/// The copier reads directly from the nodes, without an admin API.
 #[async_trait(?Send)]
 impl Source for Cluster {
     async fn connect(&self) -> Result<Contact> {
         let cluster = ClusterId(self.hosts.values().next().unwrap().group.log().identity().cluster);
-        let last_index = self.hosts.values().map(|host| host.last_entry()).max();
+        let longest_log = self.hosts.values().map(|host| host.last_entry()).max();
         let has_leader = self.hosts.values().any(|host| host.is_serving());
-        Ok(Contact { cluster, last_index: last_index.filter(|_| has_leader) })
+        let last_index = if has_leader { longest_log } else { None };
+        Ok(Contact { cluster, last_index })
     }
 
     async fn log(&self, _: ClusterId, from: u64) -> Result<LogPart> {
@@ -124,6 +135,7 @@ impl Source for Cluster {
     }
 }
 
+/// A snapshot of a node, as the copier reads it.
 pub(super) struct Snapshot(pub(super) SnapshotReader);
 
 #[async_trait(?Send)]
@@ -145,11 +157,16 @@ impl SourceSnapshot for Snapshot {
     }
 }
 
+/// An archive, and everything that is needed to write and read it.
 pub(super) struct Backup {
     pub(super) store: MemoryStore,
+    /// The options of the next copier.
     pub(super) policy: Policy,
+    /// The status of the last copier, from which its metrics come.
     pub(super) status: watch::Sender<CopyStatus>,
+    /// The backup's own clock and random numbers.
     pub(super) driver: Driver,
+    /// The private keys with which the archive is read.
     pub(super) keys: Keys,
     engine: Engine,
 }
@@ -167,6 +184,7 @@ impl Backup {
         Self::at(cluster.hosts[&1].driver.wall_us())
     }
 
+    /// Returns an empty archive whose copier starts at this wall-clock time.
     pub(super) fn at(wall_us: u64) -> Self {
         let policy = Policy {
             interval: Duration::from_secs(1),
@@ -199,10 +217,12 @@ impl Backup {
         Reader::open(&self.store, self.keys.clone(), "").await.unwrap()
     }
 
+    /// Returns the newest range of entries that can be restored.
     pub(super) async fn newest(&self) -> Span {
         self.reader().await.current().unwrap().newest().unwrap()
     }
 
+    /// Verifies the archive by replaying it: from each snapshot if `is_all`, and otherwise from the newest one.
     pub(super) async fn verify(&self, is_all: bool) -> Result<Verified> {
         Box::pin(verify(&self.reader().await, self, Scope { is_all, replays: true })).await
     }
@@ -216,27 +236,34 @@ impl Backup {
         Ok(export.hash)
     }
 
+    /// Like [`Self::restore`], for the state after an entry.
     pub(super) async fn extract(&self, index: u64) -> Result<[u8; 32], Error> {
         Box::pin(self.restore(Point::Entry(index))).await
     }
 
     /// Returns the entries of a segment as a node sends them, which is also archive format 1.
     pub(super) async fn plain_segment(cluster: &Cluster, path: &str) -> Segment {
-        let mut numbers = path.rsplit('/').next().unwrap().split('-').map(|it| it.parse().unwrap());
-        let (first, last): (u64, u64) = (numbers.next().unwrap(), numbers.next().unwrap());
+        // The name of a segment starts with its first and its last index.
+        let name = path.rsplit('/').next().unwrap();
+        let mut numbers = name.split('-').map(|number| number.parse::<u64>().unwrap());
+        let first = numbers.next().unwrap();
+        let last = numbers.next().unwrap();
         let group = &cluster.hosts[&cluster.leader().await].group;
         let LogPart::Entries(mut segment) = read_log(group, first).await.unwrap() else {
             panic!("the leader lacks {path}")
         };
-        segment.entries.retain(|it| it.entry.position.index <= last);
+        segment.entries.retain(|committed| committed.entry.position.index <= last);
         Segment { hash: group.apply_status().hash_at(last), ..segment }
     }
 
     /// Checks that the extracted state has the hash that the nodes had at `index`.
     pub(super) async fn check(&self, cluster: &Cluster, index: u64) {
         let mut statuses = cluster.hosts.values().map(|host| host.group.apply_status());
-        let expected =
-            statuses.find_map(|it| it.hash_at(index).filter(|_| *it.applied().borrow() >= index));
+        let expected = statuses.find_map(|status| {
+            let hash = status.hash_at(index)?;
+            let is_applied = *status.applied().borrow() >= index;
+            if is_applied { Some(hash) } else { None }
+        });
         assert_eq!(Some(self.extract(index).await.unwrap()), expected, "entry {index}");
     }
 }

@@ -1,4 +1,6 @@
-//! The number of objects after a month. The entries are made up, because no node could write them in time.
+//! Tests that the archive of a busy cluster stays cheap to list after a month, because the copier merges small segments.
+//!
+//! No node could write a month of entries in the time of a test. So the copier reads from a fake cluster that makes them up.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -20,17 +22,17 @@ use super::fixture::Backup;
 const CLUSTER: [u8; 16] = [1; 16];
 const DAY_US: u64 = 24 * 3_600_000_000;
 
-/// A cluster that has a new entry at each request.
-struct Busy {
+/// A fake cluster that has one new, empty entry each time the copier asks for the log.
+struct BusyCluster {
     clock: Driver,
-    /// The clock jumps by this much at each request.
+    /// The wall clock jumps ahead by this much at each request.
     jump_us: i64,
-    /// The time of each entry.
+    /// The time of each entry, by its index.
     times: RefCell<Vec<u64>>,
 }
 
 #[async_trait(?Send)]
-impl Source for Busy {
+impl Source for BusyCluster {
     async fn connect(&self) -> Result<Contact> {
         Ok(Contact { cluster: ClusterId(CLUSTER), last_index: None })
     }
@@ -41,7 +43,8 @@ impl Source for Busy {
         times.push(self.clock.wall_us());
         let entries = (from..).zip(&times[from as usize..]).map(|(index, &time_us)| {
             let content = Entry { time_us, seed: Default::default(), operations: Vec::new() };
-            let (position, content) = (LogPosition { term: 1, index }, content.encode().into());
+            let position = LogPosition { term: 1, index };
+            let content = content.encode().into();
             let entry = LogEntry { position, kind: EntryKind::Normal, content };
             CommittedEntry { entry, skips: Vec::new() }
         });
@@ -50,22 +53,28 @@ impl Source for Busy {
 
     async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>> {
         let times = self.times.borrow();
-        let (index, time_us) = (times.len() as u64 - 1, times[times.len() - 1]);
+        let index = times.len() as u64 - 1;
+        let time_us = times[times.len() - 1];
         let header =
             SnapshotHeader { cluster: CLUSTER, term: 1, index, membership: vec![], keys: 1 };
         let mut encoder = SnapshotEncoder::new(Vec::new(), &header, CHUNK_BYTES_MAX).unwrap();
         let meta = StateMeta { time_us, hash: [0; 32], sessions: 0, hook_failures: 0 };
         encoder.record(keys::META, &meta.to_bytes()).unwrap();
-        Ok(Box::new(OneChunk(index, encoder.finish().unwrap().0.into())))
+        let bytes = encoder.finish().unwrap().0.into();
+        Ok(Box::new(OneChunk { index, bytes }))
     }
 }
 
-struct OneChunk(u64, Bytes);
+/// A snapshot that consists of one chunk.
+struct OneChunk {
+    index: u64,
+    bytes: Bytes,
+}
 
 #[async_trait(?Send)]
 impl SourceSnapshot for OneChunk {
     fn index(&self) -> u64 {
-        self.0
+        self.index
     }
 
     async fn chunks(&self) -> Result<u64> {
@@ -73,7 +82,7 @@ impl SourceSnapshot for OneChunk {
     }
 
     async fn chunk(&self, _: u64) -> Result<Bytes> {
-        Ok(self.1.clone())
+        Ok(self.bytes.clone())
     }
 
     async fn end(&self) {}
@@ -86,16 +95,23 @@ async fn month_of_a_busy_cluster_is_listed_in_under_ten_requests() {
     backup.policy.interval = Duration::from_secs(5);
     backup.policy.review_interval = Duration::from_secs(600);
     backup.policy.keep = None;
-    // 32 days pass with a segment every four minutes, and then two hours with one every five seconds.
-    let (clock, times) = (backup.driver.clone(), RefCell::new(vec![backup.driver.wall_us(); 2]));
-    let mut busy = Busy { clock, jump_us: 235_000_000, times };
-    backup.copy(&busy, 32 * 24 * 15 * 5).await;
+
+    // First 32 days with a segment every four minutes: the copier asks every 5 s, and the clock jumps by 235 s more.
+    let clock = backup.driver.clone();
+    let times = RefCell::new(vec![backup.driver.wall_us(); 2]);
+    let mut busy = BusyCluster { clock, jump_us: 235_000_000, times };
+    let segments = 32 * 24 * 15;
+    backup.copy(&busy, segments * 5).await;
+
+    // Then two hours with a segment every five seconds.
     busy.jump_us = 0;
     backup.copy(&busy, 2 * 3600).await;
 
+    // Count the requests that a reader needs. The default retention has kept 30 days.
     backup.store.requests.set(0);
     let span = backup.newest().await;
-    let (requests, objects) = (backup.store.requests.get(), backup.store.objects.borrow().len());
+    let requests = backup.store.requests.get();
+    let objects = backup.store.objects.borrow().len();
     println!("{} segments became {objects} objects, listed in {requests} requests", span.last);
     assert!(
         (30 * DAY_US..=31 * DAY_US + DAY_US / 2).contains(&(span.to_us - span.from_us)),

@@ -1,11 +1,15 @@
-//! Nodes check the place that a client expects, and know the calls of relays.
+//! Tests what a node knows about partitions: it checks the place that a client expects, and recognises the calls of relays.
+//!
+//! A cluster's *place* is its service, its partition number, and the number of partitions. The module library stores it under
+//! a reserved key, which the node reads. Here, a minimal module writes that key. The three nodes are in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::Mode;
+use quorate_gateway::description::DESCRIBE_QUERY;
 use quorate_gateway::genesis::Genesis;
-use quorate_gateway::place::{DESCRIBE_QUERY, PLACE_CAPABILITY};
+use quorate_gateway::place::PLACE_CAPABILITY;
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage};
 use serde_json::{Value, json};
 
@@ -16,7 +20,9 @@ use crate::modules::leader;
 
 const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
-/// Returns a module that stores each command as its place, and answers everything with its version.
+/// Returns a module that stores the payload of each command as its place, and answers everything with its version.
+///
+/// Its input has a header of 62 bytes, in which the byte 53 is 1 for a command.
 fn module(version: u8) -> Vec<u8> {
     let source = format!(
         r#"(module
@@ -38,6 +44,7 @@ fn module(version: u8) -> Vec<u8> {
     wat::parse_str(source).unwrap()
 }
 
+/// Starts a cluster that has no place yet. It flushes only on request, so a test decides what a dry run replays.
 async fn start() -> Cluster {
     Cluster::start_with(|_, setup| {
         setup.environment.genesis = Arc::new(Genesis::new(limits(), module(1)));
@@ -46,7 +53,7 @@ async fn start() -> Cluster {
     .await
 }
 
-/// Returns the message with which the leader rejects a session for this place.
+/// Asks the leader for a session that expects this place. Returns the message of the rejection, if there is one.
 async fn rejection(cluster: &Cluster, place: &str) -> Option<String> {
     let mut client = cluster.connect().await;
     let key = leader(cluster).await.driver.random();
@@ -85,6 +92,8 @@ async fn each_route_refuses_another_place() {
     cluster.create_session().await;
     let index = call(&cluster, PLACE).await;
     let api = Api::of(follower(&cluster).await);
+
+    // Each route refuses a client and a user alike, and nothing reaches the log.
     let for_users = ["/v1/call/a", "/v1/calls", "/v1/query/a", "/v1/query/a?stale", "/v1/live/a"];
     let requests = for_users.iter().flat_map(|path| [(*path, ""), (*path, ANN)]);
     for (path, sender) in requests.chain([("/v1/stream/a", "")]) {
@@ -97,6 +106,8 @@ async fn each_route_refuses_another_place() {
         );
     }
     assert_eq!(leader(&cluster).await.last_entry(), index);
+
+    // The header is optional, but must be well-formed.
     for (headers, status) in
         [("", 200), ("Quorate-Place: 2 of 4\r\n", 200), ("Quorate-Place: 2/4\r\n", 400)]
     {
@@ -113,10 +124,15 @@ async fn node_that_lags_behind_the_place_does_not_call_it_wrong() {
     let api = Api::of(&cluster.hosts[&node]);
     let status =
         async || api.open("/v1/query/a?stale", "Quorate-Place: 2 of 4\r\n", "").await.status;
+
+    // The cluster has no place yet, so the expected one is wrong.
     assert_eq!(status().await, 412);
+
+    // The node misses the command that sets the place, and cannot find out whether it is up to date.
     cluster.network.isolate(node);
     call(&cluster, PLACE).await;
     assert_eq!(status().await, 503);
+
     cluster.network.heal();
     cluster.wait_until_equal().await;
     assert_eq!(status().await, 200);
@@ -140,6 +156,8 @@ async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
     let (mut client, _) = cluster.create_session().await;
     let host = leader(&cluster).await;
     host.group.state().flush_memtable().await.unwrap();
+
+    // One ordinary command and one ordinary query, followed by many calls of a relay.
     call(&cluster, br#""deposit""#).await;
     client.send(linearizable_query(0, br#""balance""#.to_vec())).await;
     client.answer().await;
@@ -150,6 +168,9 @@ async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
             .await;
         client.answer().await;
     }
+
+    // Only the two ordinary calls differ. The first dry run replays the command from the log. After the flush,
+    // the second one repeats it from the sample.
     for (commands, repeated) in [(1, 0), (0, 1)] {
         let modules = host.group.modules();
         let report = modules.dry_run(module(2), Mode::Auto, Vec::new(), Duration::from_secs(10));

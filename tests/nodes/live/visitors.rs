@@ -1,4 +1,7 @@
-//! Queries and live queries of visitors, at a follower that has no connection to the leader's client port.
+//! Tests the queries and live queries of visitors, who have not signed in.
+//!
+//! A follower answers them by itself, so its HTTP API here has no connection to the leader's client port. The module is
+//! `public_till`, whose schema opens the queries `c`, `l`, `p` and `w` to visitors. `live.rs` has the fixture.
 
 use std::time::Duration;
 
@@ -14,13 +17,18 @@ use crate::backups::deploy;
 use crate::memory::wait_until;
 
 const VISITOR: &str = "Authorization: Bearer visitor\r\n";
+/// The size of the answer to the query `l`, which does not matter here.
+const LONG_BYTES: usize = 64;
 
 #[tokio::test(start_paused = true)]
 async fn visitors_share_a_run_and_take_no_place_of_others() {
     let cluster = start(true).await;
-    deploy(&cluster, &public_till(64)).await;
+    deploy(&cluster, &public_till(LONG_BYTES)).await;
     let host = follower(&cluster).await;
-    let (api, mut streams) = (Api::of(host), Vec::new());
+    let api = Api::of(host);
+
+    // Open as many streams as visitors may have.
+    let mut streams = Vec::new();
     for count in 0..VISITORS_MAX {
         // The first answer has the newest command, also for a visitor who joins others.
         if count == 3 {
@@ -30,12 +38,14 @@ async fn visitors_share_a_run_and_take_no_place_of_others() {
         assert_eq!(first, u8::from(count >= 3));
         streams.push(events);
     }
+
+    // The next visitor is refused, but a user and a client are not.
     let refused = api.open("/v1/live/c", VISITOR, "").await.problem().await.unwrap();
     assert_eq!(refused["type"], "urn:quorate:too-many-visitors");
     assert_eq!(api.watch("w", ANN).await.1["id"], "ann");
     assert_eq!(api.watch("d", "").await.1, 0, "without a token, this node serves a client");
 
-    // The others go on without the first visitor.
+    // The first three visitors leave. The others still get the next change, from a single run of the query.
     streams.drain(..3);
     let runs = host.metrics.live_query_runs.get();
     call(&cluster, "c").await;
@@ -43,6 +53,7 @@ async fn visitors_share_a_run_and_take_no_place_of_others() {
         assert_eq!(events.next().await.unwrap().data, 2);
     }
     assert_eq!(host.metrics.live_query_runs.get(), runs + 1);
+
     drop(streams);
     wait_until("all live queries have ended", || host.metrics.live_queries.get() == 0).await;
     assert_eq!(api.watch("c", VISITOR).await.1, 2);
@@ -55,11 +66,15 @@ async fn only_a_module_that_says_so_is_open_to_visitors() {
     for path in ["/v1/query/w", "/v1/live/w"] {
         assert_eq!(api.open(path, VISITOR, "").await.status, 401, "open only to users");
     }
-    deploy(&cluster, &public_till(64)).await;
+
+    deploy(&cluster, &public_till(LONG_BYTES)).await;
     call(&cluster, "c").await;
+    // `problem` reads any JSON body, which here is the answer.
     assert_eq!(api.open("/v1/query/c", VISITOR, "").await.problem().await.unwrap(), 1);
     let (mut events, first) = api.watch("w", VISITOR).await;
     assert_eq!(first, Value::Null);
+
+    // A module without public queries takes the access away again.
     deploy(&cluster, &till(false)).await;
     assert_eq!(ending(&events.next().await.unwrap()), ("problem", Some(401)));
     assert_eq!(api.open("/v1/query/c", VISITOR, "").await.status, 401);
@@ -68,7 +83,7 @@ async fn only_a_module_that_says_so_is_open_to_visitors() {
 #[tokio::test(start_paused = true)]
 async fn node_that_is_cut_off_gives_visitors_only_stale_answers() {
     let cluster = start(true).await;
-    deploy(&cluster, &public_till(64)).await;
+    deploy(&cluster, &public_till(LONG_BYTES)).await;
     let node = cluster.follower(cluster.leader().await);
     let api = Api::of(&cluster.hosts[&node]);
     assert_eq!(api.open("/v1/query/c", VISITOR, "").await.status, 200);
@@ -81,11 +96,16 @@ async fn node_that_is_cut_off_gives_visitors_only_stale_answers() {
 async fn visitors_have_their_own_memory() {
     let cluster = start(true).await;
     let host = follower(&cluster).await;
-    let (live, now) = (host.group.live_queries(), host.driver.now());
+    let live = host.group.live_queries();
+    let now = host.driver.now();
     live.catch_up().await;
+
+    // Use up the memory for visitors, which is 64 MiB.
     let reserve = || live.reserve(&Share::of_visitor(now), 1 << 20, 1);
     let all: Vec<_> = std::iter::from_fn(reserve).take(100).collect();
     assert_eq!(all.len(), 64);
+
+    // A large answer ends the subscription of a visitor, but not that of a client.
     let large = |asker, share| {
         live.subscribe(asker, share, hash_of(&till(true)), vec![(0, b"\"l\"".to_vec())])
     };

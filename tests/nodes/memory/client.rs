@@ -1,4 +1,6 @@
-//! A client that sends the messages of a test, and receives each answer at once.
+//! A client for tests that sends single messages of the session protocol straight to a gateway.
+//!
+//! It has no retries, no keep-alives and no latency, so a test controls each message.
 
 use bytes::Bytes;
 use quorate_gateway::client_socket::{Caller, ClientSocketEvent, ConnectionId};
@@ -48,7 +50,8 @@ impl SessionCredentials {
 /// Returns the message that creates a session. A timeout of 0 means the default.
 pub fn creation(key: [u8; 16], timeout_ms: u32, capabilities: &[(&str, &str)]) -> ClientMessage {
     let capabilities = capabilities.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
-    let (creation_key, capabilities) = (CreationKey(key), Capabilities(capabilities.collect()));
+    let creation_key = CreationKey(key);
+    let capabilities = Capabilities(capabilities.collect());
     ClientMessage::CreateSession { nonce: nonce(1), creation_key, timeout_ms, capabilities }
 }
 
@@ -168,6 +171,7 @@ impl ClientConnection {
         }
     }
 
+    /// Creates a session with the default timeout, and with a creation key that is unique to this connection.
     pub async fn create(&mut self) -> SessionCredentials {
         let mut key = [0; 16];
         key[..8].copy_from_slice(&self.id.number().to_be_bytes());

@@ -1,4 +1,7 @@
-//! The client port of a node in memory.
+//! The client port of a node in memory, which replaces the ZeroMQ listener.
+//!
+//! The gateway sends frames through [`MemoryClientSocket`]. Tests use the other side, [`ClientPort`], to add connections
+//! and to pass their events to the gateway.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +13,13 @@ use futures::future::BoxFuture;
 use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent, ConnectionId};
 use tokio::sync::mpsc;
 
-/// Takes the frames to a client. `None` closes the connection.
+/// Receives each frame that the gateway sends to one client, and `None` when it closes the connection.
 type Sink = Box<dyn FnMut(Option<Bytes>) + Send>;
 
 #[derive(Default)]
 pub struct MemoryClientSocket {
     clients: Mutex<BTreeMap<ConnectionId, Sink>>,
+    /// Number of connections so far, from which each gets its id.
     accepted: AtomicU64,
 }
 
@@ -52,14 +56,15 @@ pub struct ClientPort {
 }
 
 impl ClientPort {
-    /// Adds a connection, of which the gateway does not know yet.
+    /// Adds a connection whose frames go to `client`. The caller must then announce it through `events`.
     pub fn accept(&self, client: impl FnMut(Option<Bytes>) + Send + 'static) -> ConnectionId {
-        let id = ConnectionId::Socket(1 + self.socket.accepted.fetch_add(1, Ordering::Relaxed));
+        let earlier = self.socket.accepted.fetch_add(1, Ordering::Relaxed);
+        let id = ConnectionId::Socket(earlier + 1);
         self.socket.clients.lock().unwrap().insert(id, Box::new(client));
         id
     }
 
-    /// Removes a connection without a word to the client.
+    /// Removes a connection without telling the client.
     pub fn forget(&self, id: ConnectionId) {
         self.socket.clients.lock().unwrap().remove(&id);
     }

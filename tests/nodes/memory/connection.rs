@@ -1,4 +1,8 @@
-//! Connections over a random network, which deliver packets in order.
+//! Simulates TCP connections over the network in memory.
+//!
+//! A connection is two pipes, one in each direction. A pipe delivers its packets in order, each after a random latency. A lost
+//! packet is only late, as if it were retransmitted. While the link is cut, the pipe stalls. If that lasts too long, or if a
+//! test says so, the connection breaks for good, in both directions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,14 +17,16 @@ use super::network::{Network, Party};
 
 /// Longest time that a connection stalls before it breaks.
 const STALL_MAX: Duration = Duration::from_secs(6);
-/// Time to send a lost packet on a connection again.
+/// Additional delay of a packet that was lost once.
 const RETRANSMISSION: Duration = Duration::from_millis(400);
-/// Time between two attempts of a stalled connection.
+/// Interval at which a stalled pipe checks whether its link is back.
 const STALL_STEP: Duration = Duration::from_millis(20);
 
 /// Both ends of a connection.
 pub struct Connection {
+    /// The end of the party that has connected.
     pub near: (PipeSender, PipeReceiver),
+    /// The end of the party that has accepted the connection.
     pub far: (PipeSender, PipeReceiver),
     pub broken: BreakSignal,
 }
@@ -35,17 +41,16 @@ impl Network {
                 from,
                 to,
                 queue,
-                last: Instant::now(),
+                last_arrival: Instant::now(),
                 broken: broken.clone(),
             };
-            (
-                sender,
-                PipeReceiver { network: self.clone(), from, to, packets, broken: broken.clone() },
-            )
+            let receiver =
+                PipeReceiver { network: self.clone(), from, to, packets, broken: broken.clone() };
+            (sender, receiver)
         };
-        let ((to_sender, to_receiver), (from_sender, from_receiver)) =
-            (pipe(from, to), pipe(to, from));
-        Connection { near: (to_sender, from_receiver), far: (from_sender, to_receiver), broken }
+        let (near_sender, far_receiver) = pipe(from, to);
+        let (far_sender, near_receiver) = pipe(to, from);
+        Connection { near: (near_sender, near_receiver), far: (far_sender, far_receiver), broken }
     }
 }
 
@@ -60,7 +65,7 @@ impl BreakSignal {
         let _ = self.0.subscribe().wait_for(|broken| *broken).await;
     }
 
-    /// Runs `work` until the connection is broken.
+    /// Runs `work`. Returns `None` if the connection breaks first.
     async fn interrupt<T>(self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -69,6 +74,7 @@ impl BreakSignal {
         }
     }
 
+    /// Breaks the connection.
     pub fn set(&self) {
         self.0.send_replace(true);
     }
@@ -92,8 +98,10 @@ pub struct PipeSender {
     network: Network,
     from: Party,
     to: Party,
+    /// Each packet, with the time of its arrival.
     queue: mpsc::UnboundedSender<(Instant, Packet)>,
-    last: Instant,
+    /// The arrival time of the newest packet. No later packet may overtake it.
+    last_arrival: Instant,
     broken: BreakSignal,
 }
 
@@ -107,9 +115,9 @@ impl PipeSender {
         if self.network.is_lost(self.from, self.to) {
             delay += RETRANSMISSION;
         }
-        self.last = self.last.max(Instant::now() + delay);
+        self.last_arrival = self.last_arrival.max(Instant::now() + delay);
         // The other end may have been dropped.
-        let _ = self.queue.send((self.last, packet));
+        let _ = self.queue.send((self.last_arrival, packet));
     }
 
     /// Sends all packets and then the end, unless the connection breaks first.

@@ -1,8 +1,11 @@
-//! The network in memory. By default, messages take no time, and only the faults of a test disturb them.
-//! [`Network::random`] draws latencies and losses from a seed.
+//! The network between nodes and clients in memory, with the faults that tests can inject.
 //!
-//! A cut link loses calls. A connection over a cut link stalls, and breaks if the cut is long. Calls from
-//! and to an isolated node time out at once.
+//! The network has two modes. The default one is *instant*: messages take no time, and only the faults that a test sets
+//! disturb them. The *random* one, [`Network::random`], draws latencies and losses from a seed.
+//!
+//! This file holds the state, and decides what happens to each message. `transport.rs` builds the calls between nodes on it,
+//! and `connection.rs` the connections. A cut link loses calls. A connection over a cut link stalls, and breaks if the cut is
+//! long. Calls from and to an isolated node time out at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -49,13 +52,16 @@ type VoteCheck = Box<dyn Fn(u64, &Vote) + Send>;
 
 #[derive(Default)]
 struct State {
+    /// `None` in an instant network.
     random: Option<ChaCha12Rng>,
     /// Running nodes by raft address.
     listeners: BTreeMap<String, Listener>,
     /// Raft address of each node that has run, also while it does not run.
     addresses: BTreeMap<u64, String>,
+    /// The two parties of each open connection, and the signal that breaks it.
     connections: Vec<(Party, Party, BreakSignal)>,
 
+    /// Links that deliver nothing from the first party to the second.
     cuts: BTreeSet<(Party, Party)>,
     link_faults: LinkFaults,
     /// Nodes that accept messages but never answer.
@@ -69,17 +75,27 @@ struct State {
     delayed: watch::Sender<BTreeSet<(u64, u64)>>,
     /// Number of times that the open streams of appends to each node were stalled.
     stalls: BTreeMap<u64, u32>,
+    /// All calls of this kind are lost.
     lost_calls: Option<Kind>,
+    /// The next response to a call of this kind is lost.
     lost_response: Option<Kind>,
+    /// The next call of this kind arrives twice.
     repeated_call: Option<Kind>,
 
     /// Number of calls of each kind that have arrived.
     calls: BTreeMap<u8, u32>,
-    /// Number of calls that transfer snapshots, and sender and receiver of the last one.
-    snapshot_calls: watch::Sender<(u64, u64, u64)>,
+    snapshot_calls: watch::Sender<SnapshotCalls>,
     /// Last node that granted a vote.
     vote_granted: watch::Sender<u64>,
     check_vote: Option<VoteCheck>,
+}
+
+/// The calls that have transferred parts of snapshots.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SnapshotCalls {
+    pub count: u64,
+    pub last_sender: u64,
+    pub last_receiver: u64,
 }
 
 /// Faults of the links between nodes, in a random network.
@@ -177,7 +193,8 @@ impl Network {
 
     /// Adds a connection. Returns the signal that breaks it.
     pub(super) fn add_connection(&self, from: Party, to: Party) -> BreakSignal {
-        let (broken, connections) = (BreakSignal::default(), &mut self.state().connections);
+        let broken = BreakSignal::default();
+        let connections = &mut self.state().connections;
         connections.retain(|(_, _, broken)| broken.is_shared());
         connections.push((from, to, broken.clone()));
         broken
@@ -205,7 +222,7 @@ impl Network {
         self.state().cuts.remove(&(from, to));
     }
 
-    /// Removes the faults of links and nodes. Those of a kind of call stay.
+    /// Removes the faults of links and nodes. Faults for a kind of call, such as [`Self::lose_calls`], stay.
     pub fn heal(&self) {
         let mut state = self.state();
         state.cuts.clear();
@@ -293,49 +310,57 @@ impl Network {
     /// Counts a call that transfers a snapshot.
     pub(super) fn count_snapshot_call(&self, from: u64, to: u64) {
         let calls = &self.state().snapshot_calls;
-        calls.send_modify(|(count, last_from, last_to)| {
-            *count += 1;
-            (*last_from, *last_to) = (from, to);
+        calls.send_modify(|calls| {
+            calls.count += 1;
+            calls.last_sender = from;
+            calls.last_receiver = to;
         });
     }
 
     /// Checks a granted vote, and tells the receivers of [`Self::votes_granted`].
     pub(super) fn vote_granted(&self, by: u64, vote: &Vote) {
         let state = self.state();
-        state.check_vote.iter().for_each(|check| check(by, vote));
+        if let Some(check) = &state.check_vote {
+            check(by, vote);
+        }
         state.vote_granted.send_replace(by);
     }
 
-    /// Returns the last node that granted a vote, with notifications.
+    /// Lets a test wait for granted votes. The value is the node that has granted the last one.
     pub fn votes_granted(&self) -> watch::Receiver<u64> {
         self.state().vote_granted.subscribe()
     }
 
-    /// Returns the number of calls that transfer snapshots, and sender and receiver of the last
-    /// one, with notifications.
-    pub fn snapshot_calls(&self) -> watch::Receiver<(u64, u64, u64)> {
+    /// Lets a test wait for calls that transfer snapshots.
+    pub fn snapshot_calls(&self) -> watch::Receiver<SnapshotCalls> {
         self.state().snapshot_calls.subscribe()
     }
 }
 
-/// The way of a message.
+/// Decisions about a message that is under way.
 impl Network {
     /// Draws a latency: 1 to 5 ms, and 20 to 200 ms for one message in a hundred. [`LinkFaults`] add to it.
     pub(super) fn latency(&self, from: Party, to: Party, bytes: usize) -> Duration {
         let State { random: Some(random), link_faults, .. } = &mut *self.state() else {
             return Duration::ZERO;
         };
+        // One draw decides both whether the message is slow and how long it takes.
         let draw = u64::from(random.next_u32());
-        let mut ms =
-            if draw.is_multiple_of(100) { 20 + draw / 100 % 180 } else { 1 + draw / 100 % 5 };
+        let is_slow = draw.is_multiple_of(100);
+        let rest = draw / 100;
+        let mut ms = if is_slow { 20 + rest % 180 } else { 1 + rest % 5 };
         if let (Party::Node(from), Party::Node(to)) = (from, to) {
             let (at_least, at_most) = link_faults.delay_ms;
             ms += at_least;
             if at_most > at_least {
                 ms += random.next_u64() % (at_most - at_least);
             }
-            let slow = link_faults.slow.filter(|slow| (slow.0, slow.1) == (from, to));
-            ms += slow.map_or(0, |(_, _, bytes_per_second)| bytes as u64 * 1000 / bytes_per_second);
+            if let Some((slow_from, slow_to, bytes_per_second)) = link_faults.slow
+                && slow_from == from
+                && slow_to == to
+            {
+                ms += bytes as u64 * 1000 / bytes_per_second;
+            }
         }
         Duration::from_millis(ms)
     }
@@ -346,6 +371,7 @@ impl Network {
         percent > 0 && self.state().random.as_mut().is_some_and(is_drawn)
     }
 
+    /// Draws whether a message is lost. Only messages between nodes can be.
     pub(super) fn is_lost(&self, from: Party, to: Party) -> bool {
         let percent = self.state().link_faults.loss_percent;
         matches!((from, to), (Party::Node(_), Party::Node(_))) && self.draw(percent)
@@ -357,6 +383,7 @@ impl Network {
         self.draw(percent)
     }
 
+    /// Returns true if the link is cut, or if the receiver hangs.
     pub(super) fn is_cut(&self, from: Party, to: Party) -> bool {
         let state = self.state();
         let hangs = matches!(to, Party::Node(node) if state.hung.contains(&node));
@@ -369,14 +396,17 @@ impl Network {
         state.lost_calls == Some(kind) || is_append && state.without_appends.contains(&from)
     }
 
+    /// Returns how often the streams to a node were stalled. A stream is stalled if this has grown since it was opened.
     pub(super) fn stalls(&self, to: u64) -> u32 {
         self.state().stalls.get(&to).copied().unwrap_or(0)
     }
 
+    /// Returns true once after [`Self::repeat_call`].
     pub(super) fn repeats_call(&self, kind: Kind) -> bool {
         self.state().repeated_call.take_if(|repeated| *repeated == kind).is_some()
     }
 
+    /// Returns true once after [`Self::lose_response`].
     pub(super) fn loses_response(&self, kind: Kind) -> bool {
         self.state().lost_response.take_if(|lost| *lost == kind).is_some()
     }
@@ -400,7 +430,7 @@ impl Network {
         !self.is_cut(from, to) && !self.is_lost(from, to)
     }
 
-    /// Like [`Self::arrives`], from a node to a raft address.
+    /// Like [`Self::arrives`], from a node to a raft address. At an unknown address, the message arrives and is refused.
     pub(super) async fn arrives_at(&self, from: u64, address: &str, bytes: usize) -> bool {
         let Some(to) = self.node_at(address) else {
             self.wait(REFUSAL_TIME).await;

@@ -1,4 +1,7 @@
-//! Settings and start of a node in memory.
+//! Configures and starts one node in memory.
+//!
+//! [`NodeSetup`] connects the real node code to a disk, a network and a clock in memory. Each node has made-up addresses,
+//! which are derived from its id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +22,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::transport::MemoryTransport;
 use super::{ClientPort, Host, Listener, Network};
 
-/// Time after which an HTTP API gives up on a request. Many faults last longer.
+/// Time after which a request to the HTTP API times out. Many faults last longer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(2);
 
-/// Returns the IP address of a node in one of many networks.
+/// Returns the IP address of a node. A node that moves gets the same address in another `network`.
 pub fn host(node: NodeId, network: u32) -> String {
     format!("10.{}.{network}.{}", node / 1000, node % 1000)
 }
@@ -111,11 +114,15 @@ impl NodeSetup {
     pub async fn start(self) -> Result<Host, StartError> {
         let Self { settings, environment, disk, network, clients } = self;
         let address = settings.member.raft.clone();
-        let (metrics, driver) = (Arc::clone(&environment.metrics), environment.driver.clone());
-        // In a task, so that the driver can also switch off everything that the start begins.
+        let metrics = Arc::clone(&environment.metrics);
+        let driver = environment.driver.clone();
+
+        // Start in a task of the driver, so that switching the driver off also ends all tasks that the start has spawned.
         let (result, started) = oneshot::channel();
-        driver
-            .task(async move { drop(result.send(RaftGroup::start(settings, environment).await)) });
+        driver.task(async move {
+            let group = RaftGroup::start(settings, environment).await;
+            drop(result.send(group));
+        });
         match started.await.expect("the start of a node does not panic") {
             Ok(group) => {
                 let host = Host { group, address, disk, metrics, driver, clients };
@@ -143,7 +150,8 @@ impl Host {
         }
     }
 
-    /// Starts an HTTP API, which reaches the leader through `transport`. Also returns its signal to stop.
+    /// Starts an HTTP API for this node, which reaches the leader through `transport`. `change` can adjust its options.
+    /// Also returns the sender that stops it.
     pub fn http_api(
         &self,
         transport: Arc<dyn quorate_client::Transport>,

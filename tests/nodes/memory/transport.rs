@@ -1,4 +1,7 @@
-//! Calls and streams between nodes in memory. A node serves them in its own tasks, which end with the node.
+//! The Raft transport between nodes in memory, which replaces TCP.
+//!
+//! A link carries single calls, and streams of appends. It asks the [`Network`] what happens to each message, and fails as
+//! the TCP transport would. The receiving node does its work in its own tasks, so killing that node ends the work.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -18,8 +21,9 @@ use tokio::sync::oneshot;
 use super::connection::{BreakSignal, Packet, PipeReceiver};
 use super::network::{Listener, Network, Party};
 
-/// Time limits of the TCP transport.
+/// Time limit of an ordinary call, as in the TCP transport.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
+/// The TCP transport fails a call after this long without a sign of life.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// Time limit of a snapshot call in memory. Over TCP, the call lasts as long as the peer shows signs of life.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
@@ -34,6 +38,7 @@ pub struct MemoryTransport {
     pub node: u64,
 }
 
+/// The link from one node to one peer.
 #[derive(Debug, Clone)]
 struct MemoryLink {
     network: Network,
@@ -44,7 +49,8 @@ struct MemoryLink {
 
 impl Transport for MemoryTransport {
     fn link(&self, _node: u64, member: &Member) -> Arc<dyn Link> {
-        let (network, address) = (self.network.clone(), member.raft.clone());
+        let network = self.network.clone();
+        let address = member.raft.clone();
         Arc::new(MemoryLink { network, from: self.node, address })
     }
 }
@@ -54,6 +60,7 @@ impl MemoryLink {
         LinkError::Broken { address: self.address.clone(), reason: reason.into() }
     }
 
+    /// Returns the peer, or the error that a connection to it would get right now.
     fn listener(&self) -> Result<Listener, LinkError> {
         if self.network.is_isolated(self.from, &self.address) {
             return Err(LinkError::Timeout { address: self.address.clone() });
@@ -106,11 +113,16 @@ impl MemoryLink {
         result.map_err(|_| LinkError::Timeout { address: self.address.clone() })?
     }
 
+    /// Delivers a call to the peer, and its answer back.
     async fn call_node(&self, frame: Bytes) -> Result<Bytes, LinkError> {
         let kind = Envelope::decode(&frame).unwrap().0.kind;
         let target = self.reach(kind, frame.len()).await?;
         self.network.count_call(kind);
-        let (link, node, service) = (self.clone(), target.node, target.service.clone());
+
+        // The peer serves the call.
+        let link = self.clone();
+        let node = target.node;
+        let service = target.service.clone();
         let call = move || service.clone().call(Caller::Unproven, frame.clone());
         // The answer to a duplicate or a repetition is lost.
         if self.network.is_duplicated() {
@@ -129,6 +141,8 @@ impl MemoryLink {
             link.listener().map(|_| answer)
         };
         let answer = self.run_at(&target, serve).await??;
+
+        // The answer travels back.
         if self.network.loses_response(kind) {
             return Err(self.broken("lost"));
         }
@@ -148,6 +162,7 @@ impl MemoryLink {
         }
     }
 
+    /// Opens a stream of appends.
     async fn open(&self, frames: Frames) -> Result<Answers, LinkError> {
         let target = self.reach(Kind::AppendStream, 0).await?;
         let frames = self.until_stalled(target.node, frames);
@@ -169,13 +184,16 @@ impl MemoryLink {
         frames.boxed()
     }
 
-    /// The peer takes each frame directly from the sender. So a slow peer slows the sender down.
+    /// Opens a stream in an instant network. The peer takes each frame directly from the sender, so a slow peer
+    /// slows the sender down.
     async fn open_unbuffered(
         &self,
         target: &Listener,
         frames: Frames,
     ) -> Result<Answers, LinkError> {
         let broken = self.network.add_connection(Party::Node(self.from), Party::Node(target.node));
+
+        // The frames end when appends are lost, the peer is unreachable, or the connection breaks.
         let link = self.clone();
         let frames = frames.take_while(move |_| {
             let is_lost = link.network.loses_call(link.from, Kind::AppendStream);
@@ -185,6 +203,8 @@ impl MemoryLink {
         let opening = target.service.clone().stream(Caller::Unproven, frames);
         let opened = self.run_at(target, opening).await?;
         let answers = opened.map_err(|refused| self.broken(refused.reason))?;
+
+        // A test can delay the answers.
         let link = self.clone();
         let answers = answers.then(move |answer| {
             let link = link.clone();
@@ -197,7 +217,8 @@ impl MemoryLink {
         Ok(answers.take_until(broken.wait()).boxed())
     }
 
-    /// Frames and answers are under way for some time, and the sender does not wait for them.
+    /// Opens a stream in a random network. Frames and answers are under way for some time, and the sender does not
+    /// wait for them.
     fn open_buffered(&self, target: Listener, frames: Frames) -> Answers {
         let connection = self.network.connect(Party::Node(self.from), Party::Node(target.node));
         let (outgoing, incoming) = connection.near;
@@ -212,7 +233,10 @@ impl MemoryLink {
         self.clone().answers(incoming, connection.broken)
     }
 
+    /// Turns the packets from the peer into a stream of answers, which ends after its first error. Dropping the
+    /// stream breaks the connection.
     fn answers(self, answers: PipeReceiver, broken: BreakSignal) -> Answers {
+        // The state is `None` after an error.
         let state = Some((answers, BreakOnDrop(broken)));
         stream::unfold(state, move |state| {
             let link = self.clone();

@@ -1,4 +1,7 @@
-//! Connections between clients and nodes over the random network. The HTTP API of a node is a client, too.
+//! Connects the real client library to simulated nodes, over the random network.
+//!
+//! It also reads the messages that pass, and records in the trace what the checks and the coverage need. The HTTP API of a
+//! node reaches the leader through this transport too.
 
 use std::io;
 use std::sync::Arc;
@@ -37,27 +40,35 @@ impl Transport for ClientTransport {
             let known = this.network.known_nodes();
             let node = known.into_iter().find(|node| client_endpoint(*node) == endpoint);
             let node = node.ok_or_else(refused)?;
-            let (near, far) = (this.client, Party::Node(node));
-            this.trace.event(near, format_args!("connects to {far}"));
-            this.network.deliver(near, far, 0).await;
+            let client = this.client;
+            let server = Party::Node(node);
+            this.trace.event(client, format_args!("connects to {server}"));
+            // The node may have ended while the first packet was under way.
+            this.network.deliver(client, server, 0).await;
             let target = this.network.node(node).ok_or_else(refused)?;
-            this.trace.event(near, format_args!("is connected to {far}"));
+            this.trace.event(client, format_args!("is connected to {server}"));
             Ok(this.open(target))
         })
     }
 }
 
 impl ClientTransport {
+    /// Opens a connection to a running node, and starts the tasks at both of its ends.
     fn open(self, target: Listener) -> NodeConnection {
         let connection = self.network.connect(self.client, Party::Node(target.node));
+
+        // The node's end.
         let (mut to_client, from_client) = connection.far;
         let this = self.clone();
         let id = target.clients.accept(move |frame| {
-            frame.iter().for_each(|frame| this.record_answer(frame));
+            if let Some(frame) = &frame {
+                this.record_answer(frame);
+            }
             to_client.send(frame.map_or(Packet::End, Packet::Frame));
         });
         target.driver.task(self.serve(target.clients, id, from_client));
 
+        // The client's end.
         let (outgoing, mut frames) = mpsc::channel::<Vec<u8>>(NodeConnection::FRAMES_QUEUED_MAX);
         let (answers, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
         let (to_node, from_node) = connection.near;
@@ -68,11 +79,10 @@ impl ClientTransport {
         NodeConnection { outgoing, incoming }
     }
 
+    /// Records a message from a node to a simulated client in the trace.
     fn record_answer(&self, frame: &[u8]) {
-        let (Party::Client(client), Ok(message)) = (self.client, ServerMessage::decode(frame))
-        else {
-            return;
-        };
+        let Party::Client(client) = self.client else { return };
+        let Ok(message) = ServerMessage::decode(frame) else { return };
         let event = || self.trace.event(self.client, format_args!("receives {message:?}"));
         match &message {
             ServerMessage::SessionContinued { .. } => {
@@ -107,6 +117,7 @@ impl ClientTransport {
     }
 }
 
+/// Passes the frames of a node to the client library, and breaks the connection when either side ends.
 async fn receive(mut pipe: PipeReceiver, answers: mpsc::Sender<Vec<u8>>, broken: BreakSignal) {
     while let Some(Packet::Frame(frame)) = pipe.receive().await {
         if answers.send(frame.into()).await.is_err() {

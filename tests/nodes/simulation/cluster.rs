@@ -1,4 +1,6 @@
-//! The nodes of a simulation.
+//! The nodes of a simulation, and everything that faults and operators can do to them.
+//!
+//! That is: start, stop, kill and pause nodes, break their disks, move their clocks, deploy modules, and change the members.
 
 mod seats;
 
@@ -289,6 +291,7 @@ impl Cluster {
         self.start_with(self.settings(id), self.nodes[&id].wall_offset_us, disk, time_max).await
     }
 
+    /// Starts a node with these settings. Returns its driver, and the result of the start unless that took over `time_max`.
     async fn start_with(
         &mut self,
         settings: Settings,

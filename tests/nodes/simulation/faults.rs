@@ -365,7 +365,8 @@ impl Faults {
             Fault::Delay => faults.delay_ms = (25, 125),
             Fault::Duplicates => faults.duplicate_percent = 50,
             _ => {
-                let (from, to) = (self.node(cluster), self.node(cluster));
+                let from = self.node(cluster);
+                let to = self.node(cluster);
                 faults.slow = Some((from, to, 1_000));
             }
         }
@@ -438,17 +439,17 @@ impl Faults {
     /// Ends the receiver or the sender of a snapshot during the transfer.
     async fn crash_in_transfer(&mut self, fault: Fault, cluster: &mut Cluster) {
         let mut calls = self.network.snapshot_calls();
-        let before = calls.borrow_and_update().0;
+        let before = calls.borrow_and_update().count;
         self.fall_behind(cluster).await;
         let reached = before + 1 + self.below(14);
-        let in_transfer = calls.wait_for(|(count, ..)| *count >= reached);
+        let in_transfer = calls.wait_for(|calls| calls.count >= reached);
         let found = tokio::time::timeout(Duration::from_secs(6), in_transfer).await;
-        let Ok(Ok((_, from, to))) = found.map(|found| found.map(|found| *found)) else {
+        let Ok(Ok(seen)) = found.map(|found| found.map(|found| *found)) else {
             return self.trace.event("fault", "no transfer of a snapshot");
         };
         // This is during the call, or right before the next one.
         self.wait(0, 12).await;
-        let node = if fault == Fault::CrashSender { from } else { to };
+        let node = if fault == Fault::CrashSender { seen.last_sender } else { seen.last_receiver };
         if self.below(2) == 0 {
             cluster.kill(node).await;
         } else {

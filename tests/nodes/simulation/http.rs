@@ -1,4 +1,7 @@
-//! The HTTP API of the nodes, and its clients. They exchange real HTTP over the simulated network.
+//! Runs the HTTP API of each simulated node. Its clients exchange real HTTP with it, over the simulated network.
+//!
+//! There are three kinds of clients: a [`Caller`] sends commands and queries, a [`Subscriber`] receives the module's
+//! requests on a stream, and a [`Watcher`] follows a live query.
 
 mod caller;
 mod connection;
@@ -19,7 +22,7 @@ pub use caller::Caller;
 pub use subscriber::Subscriber;
 pub use watcher::Watcher;
 
-/// Time that the requests of a stopping node get.
+/// Time in which a stopping node can still finish its requests.
 const STOP_TIME: Duration = Duration::from_millis(200);
 
 /// The HTTP API of a running node.
@@ -30,9 +33,13 @@ pub struct NodeApi {
 
 impl NodeApi {
     pub fn start(node: u64, host: &Host, network: &Network, trace: &Trace) -> Self {
-        let (network, trace, client) = (network.clone(), trace.clone(), Party::Node(node));
-        let (api, stop) =
-            host.http_api(Arc::new(ClientTransport { network, trace, client }), |_| ());
+        // To reach the leader, the HTTP API is a client of it.
+        let transport = ClientTransport {
+            network: network.clone(),
+            trace: trace.clone(),
+            client: Party::Node(node),
+        };
+        let (api, stop) = host.http_api(Arc::new(transport), |_| ());
         Self { api, stop }
     }
 

@@ -23,7 +23,7 @@ const LOG: &str = "QUORATE_LOG";
 const STACK_BYTES: usize = 64 << 20;
 /// Number of trace lines that a failure prints.
 const TAIL_LINES: usize = 40;
-/// Longest time without an event, long enough for a busy computer. After it, the run must be in an
+/// Longest time without an event, long enough for a busy machine. After it, the run must be in an
 /// endless loop, in which simulated time does not pass.
 const STALL_MAX: Duration = Duration::from_secs(240);
 /// Number of panics in this process.

@@ -1,4 +1,7 @@
-//! Runs one simulation.
+//! Runs the simulation of one seed.
+//!
+//! It starts the nodes and the clients, and injects faults. After the last fault, the cluster must recover within a time
+//! limit. Finally, the clients' history is checked against the final state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,6 +80,8 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     for node in cluster.ids() {
         cluster.start(node).await;
     }
+
+    // Start the clients.
     let context = WorkerContext {
         seed,
         network: network.clone(),
@@ -109,9 +114,9 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     // equal.
     trace.event("run", "no more faults");
     // The faults may have kept the cluster from serving for almost the whole run.
-    let (deadline, few) =
-        (Instant::now() + STEP_TIME_MAX, "liveness: the clients get too few answers");
-    require(&trace, deadline, few, || history.has_enough_answers()).await;
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    let violation = "liveness: the clients get too few answers";
+    require(&trace, deadline, violation, || history.has_enough_answers()).await;
     stop.send_replace(true);
     let mut ended = Vec::new();
     for worker in workers {
@@ -124,14 +129,18 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         Ok(ended) => ended.expect("a client does not panic"),
         Err(_) => trace.violation("liveness: the client of the HTTP API does not end"),
     }
+
     wait_for_members(&mut cluster, &trace).await;
     let last = read_final_state(context, &trace, &mut ended, subscriber, watchers).await;
     wait_until_equal(&cluster, &invariants, &trace).await;
+
+    // All nodes must confirm the newest list of clients.
     let version = |group: &RaftGroup| query::access_version(&*group.state().view()).ok();
     let is_followed =
-        || cluster.running().all(|(_, it)| it.access().confirmed_version() == version(it));
-    let old = "liveness: a node does not confirm the newest list of clients";
-    require(&trace, Instant::now() + STEP_TIME_MAX, old, is_followed).await;
+        || cluster.running().all(|(_, group)| group.access().confirmed_version() == version(group));
+    let violation = "liveness: a node does not confirm the newest list of clients";
+    require(&trace, Instant::now() + STEP_TIME_MAX, violation, is_followed).await;
+
     if let Some(final_state) = &last {
         cluster.check_deployments(final_state.data_version);
     }
@@ -201,7 +210,8 @@ async fn read_final_state(
     tokio::time::sleep(Duration::from_secs(10)).await;
     let total = worker.command(Action::Add(1)).await;
     let deadline = Instant::now() + STEP_TIME_MAX;
-    let is_current = || watchers.iter().all(|it| total.is_none_or(|total| it.total() >= total));
+    let is_current =
+        || watchers.iter().all(|watcher| total.is_none_or(|total| watcher.total() >= total));
     require(trace, deadline, "live: a stream does not get the last change", is_current).await;
     drop(watchers);
     let final_state = worker.final_state().await;

@@ -46,7 +46,7 @@ pub struct Settings {
 
 impl Default for Settings {
     /// Three nodes with the module kv. Their timeouts are half of the defaults: short, but long
-    /// enough for a busy computer.
+    /// enough for a busy machine.
     fn default() -> Self {
         Self {
             nodes: 3,

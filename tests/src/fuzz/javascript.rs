@@ -1,5 +1,10 @@
-//! Checks the two readers of the runtime of modules in TypeScript, `json.c` and `shapes.c`. They run as
-//! WebAssembly in the simulator, so a fuzzer is guided only by the paths that serde_json takes.
+//! Fuzz targets for the two decoders in the C runtime of TypeScript modules.
+//!
+//! `json.c` parses JSON, and is compared with serde_json. `shapes.c` decodes stored values and keys, and is compared with the
+//! TypeScript library. A [`Probe`] runs them, and its module defines the functions `rewritten` and `compareShapes`.
+//!
+//! The decoders run as WebAssembly in the simulator. So a fuzzer sees no coverage of them, and is guided only by the
+//! paths that serde_json takes.
 
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
@@ -8,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::Probe;
 
-/// Runs a check for a fuzz target. It needs `npm install` in `guest-js/`.
+/// Runs a check with the probe that all inputs share. It needs `npm install` in `guest-js/`.
 pub fn with_probe(check: fn(&mut Probe, &[u8]), input: &[u8]) {
     static PROBE: LazyLock<Mutex<Probe>> = LazyLock::new(|| {
         let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guest-js/node_modules");
@@ -23,14 +28,15 @@ pub fn json(probe: &mut Probe, input: &[u8]) {
     if String::from_utf8_lossy(input).contains("serde_json::") {
         return;
     }
+    // The runtime parses the input and prints it again. The result is a string only if it has accepted the input.
     let rewritten = run(probe, &format!("return rewritten({})", byte_string(input)));
-    // The runtime keeps each integer exactly, also one that is too large for the `f64` of serde_json.
-    if input
-        .split(|byte| !byte.is_ascii_digit())
-        .any(|digits| digits.len() > f64::MAX_10_EXP as usize)
-    {
+
+    // The runtime keeps each integer exactly, even one that is too large for the `f64` of serde_json.
+    let mut digit_runs = input.split(|byte| !byte.is_ascii_digit());
+    if digit_runs.any(|digits| digits.len() > f64::MAX_10_EXP as usize) {
         return;
     }
+
     let actual: Option<Value> =
         rewritten.as_str().map(|json| serde_json::from_str(json).expect("valid JSON"));
     let expected: Option<Value> = serde_json::from_slice(input).ok();
@@ -44,6 +50,8 @@ pub fn json(probe: &mut Probe, input: &[u8]) {
 pub fn shapes(probe: &mut Probe, input: &[u8]) {
     let Some((choice, bytes)) = input.split_first() else { return };
     run(probe, &format!("compareShapes({choice}, {})", byte_string(bytes)));
+
+    // As the payload of a query, any JSON must give an answer or an error, and never a trap.
     if serde_json::from_slice::<Value>(bytes).is_ok() {
         let payload = String::from_utf8_lossy(bytes);
         let answer = probe.step(json!({ "step": "query", "payload": payload }));
@@ -51,16 +59,17 @@ pub fn shapes(probe: &mut Probe, input: &[u8]) {
     }
 }
 
+/// Runs the body of a JavaScript function in the probe, and panics if it fails.
 fn run(probe: &mut Probe, program: &str) -> Value {
     probe.run(program).unwrap_or_else(|answer| panic!("{answer}"))
 }
 
-/// Returns a string of JavaScript with one character for each byte.
+/// Returns a JavaScript string literal with one character for each byte.
 fn byte_string(bytes: &[u8]) -> Value {
     bytes.iter().copied().map(char::from).collect::<String>().into()
 }
 
-/// JavaScript does not tell `1.0` from `1`.
+/// Compares two values, but takes `1.0` and `1` as equal, as JavaScript does.
 fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {

@@ -1,8 +1,8 @@
-//! Compares an answer with that of a release. Only additions are allowed.
+//! Compares a JSON answer of this build with the one that a release gave. This build may add fields, but must keep all old ones.
 
 use serde_json::{Value, json};
 
-/// Programs decide by the values of these fields, so the values must stay too.
+/// Programs decide by the values of these fields, so not only their types must stay, but their values too.
 const FIXED_VALUES: &str = "activation-kind applied code content-type equal healthy key manner name ok \
                             outcome status transition type unit way";
 
@@ -10,16 +10,21 @@ const FIXED_VALUES: &str = "activation-kind applied code content-type equal heal
 pub const WITHOUT_SUBJECT: [&str; 3] =
     ["quorate_relays_open", "quorate_relayed_connections", "quorate_relay_messages_dropped"];
 
-/// Returns the type and the labels of each metric in the text of `/metrics`.
+/// Parses the text of `/metrics` into `{"NAME": {"type": "counter", "labels": {"LABEL": true}}}`.
 #[must_use]
 pub fn families(text: &str) -> Value {
-    let (mut families, mut name) = (json!({}), "");
+    let mut families = json!({});
+    // A line `# TYPE NAME KIND` starts a family, and its samples follow.
+    let mut name = "";
     for line in text.lines() {
-        if let Some((family, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' '))
+        if let Some(declaration) = line.strip_prefix("# TYPE ")
+            && let Some((family, kind)) = declaration.split_once(' ')
         {
             name = family;
             families[name] = json!({ "type": kind, "labels": {} });
-        } else if let Some((_, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+        } else if !line.starts_with('#')
+            && let Some((_, labels)) = line.split_once('{')
+        {
             for (label, _) in labels.split("\",").filter_map(|pair| pair.split_once('=')) {
                 families[name]["labels"][label] = true.into();
             }
@@ -28,31 +33,45 @@ pub fn families(text: &str) -> Value {
     families
 }
 
-/// Returns what a reader of `old` misses in `new`: fields, their types, and the values by which programs decide. A field
-/// of any type may be null.
+/// Returns a sentence for each difference that would break a program written for `old`.
+///
+/// Each field must still exist and have the same type, or be null on one side. The fields in `FIXED_VALUES` must keep
+/// their values. `at` is the field path of both values, for the sentences, and is empty for a whole answer.
 #[must_use]
 pub fn missing(old: &Value, new: &Value, at: &str) -> Vec<String> {
-    let is_fixed = FIXED_VALUES.split(' ').any(|name| at.rsplit('/').next() == Some(name));
+    let mut problems = Vec::new();
     match (old, new) {
-        (Value::Object(old), Value::Object(new)) => {
-            let field = |(name, old)| match new.get(name) {
-                Some(new) => missing(old, new, &format!("{at}/{name}")),
-                None => vec![format!("{at}/{name} is gone")],
-            };
-            old.iter().flat_map(field).collect()
+        (Value::Object(old_fields), Value::Object(new_fields)) => {
+            for (name, old) in old_fields {
+                match new_fields.get(name) {
+                    Some(new) => problems.extend(missing(old, new, &format!("{at}/{name}"))),
+                    None => problems.push(format!("{at}/{name} is gone")),
+                }
+            }
         }
-        (Value::Array(old), Value::Array(new)) => {
-            let item = |old| {
-                let closest = new.iter().map(|new| missing(old, new, at)).min_by_key(Vec::len);
-                closest.unwrap_or_else(|| vec![format!("{at} is empty")])
-            };
-            old.iter().flat_map(item).collect()
+        (Value::Array(old_items), Value::Array(new_items)) => {
+            // The order may differ, so each old item is compared with the new item that fits it best.
+            for old in old_items {
+                match new_items.iter().map(|new| missing(old, new, at)).min_by_key(Vec::len) {
+                    Some(fewest) => problems.extend(fewest),
+                    None => problems.push(format!("{at} is empty")),
+                }
+            }
         }
-        _ if old == new => Vec::new(),
-        (Value::Null, _) | (_, Value::Null) if !is_fixed => Vec::new(),
-        _ if !is_fixed && std::mem::discriminant(old) == std::mem::discriminant(new) => Vec::new(),
-        _ => vec![format!("{at} is {new} instead of {old}")],
+        _ if is_compatible(old, new, at) => {}
+        _ => problems.push(format!("{at} is {new} instead of {old}")),
     }
+    problems
+}
+
+/// Returns true if `new` may replace `old` in the field `at`. They are not both objects, and not both arrays.
+fn is_compatible(old: &Value, new: &Value, at: &str) -> bool {
+    let field = at.rsplit('/').next();
+    if FIXED_VALUES.split(' ').any(|name| field == Some(name)) {
+        return old == new;
+    }
+    let has_same_type = std::mem::discriminant(old) == std::mem::discriminant(new);
+    has_same_type || old.is_null() || new.is_null()
 }
 
 /// Returns true if `new` has all values of `old`. Its objects may have more fields.

@@ -1,21 +1,36 @@
-//! Repeats a recording at real nodes, and compares the answers with those of the release.
+//! Replays a recording against real nodes, and compares the answers with those that a release gave.
 //!
-//! The first line of a recording has the `module` and the number of `nodes`. With `users`, a JWK set, the
-//! nodes have identities and accept tokens. With `data`, they start on the directories in that archive.
-//! With 0 nodes, the steps configure and start their own. `saved` has the first values for `$NAME`, and
-//! `$PORT` and each name in `ports` is a free port. Each other line is a step:
+//! A recording is a file of JSON lines. The first line describes the setup:
 //!
-//! - `run`: arguments of the CLI. With `lines`, it is stopped after so many lines.
-//! - `start`: arguments of the CLI, which runs until a step `stop` with the same arguments kills it.
-//! - `admin` or `http`: a request to the leader, to a `follower` or to an `address`, with a `body` or a
-//!   `file`, and `headers`. With an `identity`, it uses TLS. The bodies are those that the released CLI sends.
-//! - `write`: a file with a `text`.
-//! - `read`: a file, whose text becomes the value of the name in `as`.
-//! - `kill`: ids of nodes.
+//! | field | meaning |
+//! |---|---|
+//! | `nodes` | the number of nodes. With 0, the steps configure and start their own |
+//! | `module` | the module that the nodes run |
+//! | `users` | a JWK set. With it, the nodes have identities and accept the tokens of users |
+//! | `data` | an archive with the data directories on which the nodes start |
+//! | `saved` | the first values of variables. `$NAME` in a step is replaced by the value of the variable |
+//! | `ports` | names of variables that each get a free port, as `$PORT` always does |
 //!
-//! `code` is the exit code or the status. The `answer` must keep its fields and their types, and at the
-//! JSON pointer `exact` also its values. `save` names parts of the answer, for `$NAME` in later steps.
-//! A step that `waits` is repeated until its answer is complete.
+//! Each other line is a step, and has one of these fields:
+//!
+//! | field | action |
+//! |---|---|
+//! | `run` | runs the CLI with these arguments. With `lines`, stops it after that many lines of output |
+//! | `start`, `stop` | starts the CLI with these arguments in the background, or kills the one that has them |
+//! | `admin`, `http` | sends a request to the leader, to a `follower` or to an `address`. It can have `headers`, and a `body` or a `file`. With an `identity`, it uses TLS. The bodies are those that the released CLI sends |
+//! | `write` | writes `text` to this file |
+//! | `read` | reads this file into the variable that `as` names |
+//! | `kill` | kills the nodes with these ids |
+//!
+//! A step `run`, `admin` or `http` also says what to expect:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `code` | the exit code or the HTTP status |
+//! | `answer` | the recorded answer. The new one must keep its fields and their types |
+//! | `exact` | a JSON pointer to a part of the answer that must keep its values too |
+//! | `save` | maps variables to JSON pointers into the answer, for later steps |
+//! | `waits` | if true, the step is repeated until its answer is as expected |
 
 #![allow(clippy::unwrap_used, reason = "a step that fails panics, as a test does")]
 
@@ -35,32 +50,45 @@ use super::unpack;
 use crate::http::AdminClient;
 use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
 
-/// The file in the working directory that gets the messages of the steps `start`.
+/// The file in the working directory that collects the standard error of background programs.
 const LOG: &str = "started.log";
 
 /// A dry run has these fields only until the next flush. `readers.rs` checks them.
 const DEPEND_ON_FLUSH: [&str; 2] = ["replay/cut", "replay/stopped-because"];
 
-/// Returns JSON, a list for several lines of JSON, or else the text.
+/// Parses output as one JSON value, or as an array if it has several lines of JSON. Any other output becomes a string.
 fn parse(text: &str) -> Value {
-    let lines = || text.lines().map(serde_json::from_str::<Value>).collect();
-    let json = serde_json::from_str(text).or_else(|_| lines());
-    json.ok().filter(|_| !text.is_empty()).unwrap_or_else(|| text.into())
+    if text.is_empty() {
+        return text.into();
+    }
+    if let Ok(value) = serde_json::from_str::<Value>(text) {
+        return value;
+    }
+    let lines: Result<Value, _> = text.lines().map(serde_json::from_str::<Value>).collect();
+    lines.unwrap_or_else(|_| text.into())
 }
 
-/// A cluster at which the steps of a recording run.
+/// The result of a command or a request.
+struct Reply {
+    /// The exit code or the HTTP status. A request that reached nobody has 0.
+    code: i32,
+    answer: Value,
+}
+
+/// Runs the steps of one recording.
 #[derive(Debug)]
 pub struct Replay {
+    /// `None` if the steps start their own nodes.
     cluster: Option<Cluster>,
     /// The CLI, if it is not this build.
     binary: Option<PathBuf>,
     /// The working directory of the CLI. It has the modules of the release in `released/`.
     directory: TempDir,
-    /// The values for `$NAME`, newest first.
+    /// The name and the value of each variable, newest first.
     saved: Vec<(String, String)>,
     /// Event streams, which stay open for later steps.
     streams: Vec<BufReader<TcpStream>>,
-    /// The programs of the steps `start`, with their arguments.
+    /// The background programs, each with the arguments of its `start` step.
     started: Vec<(String, Child)>,
 }
 
@@ -85,10 +113,12 @@ impl Replay {
         let directory = tempfile::tempdir().unwrap();
         let path = |file: &str| directory.path().join(file);
         symlink(modules, path("released")).unwrap();
-        // The same module with other hashes: each file ends with an empty custom section of its name.
+        // Three copies of one module with different hashes: each file ends with an empty custom section that has its name.
         let code = fs::read(modules.join("counter-c.wasm")).unwrap();
         for name in ['a', 'b', 'c'] {
-            let code = [&code[..], &[0, 2, 1, name as u8]].concat();
+            // The id of a custom section, its size, the length of its name, and the name.
+            let section = [0, 2, 1, name as u8];
+            let code = [&code[..], &section[..]].concat();
             fs::write(path(&format!("{name}.wasm")), code).unwrap();
         }
 
@@ -96,13 +126,7 @@ impl Replay {
             unpack(&recording.with_file_name(archive), directory.path()).unwrap();
         }
 
-        let given = setup["saved"].as_object().into_iter().flatten();
-        let mut saved: Vec<_> =
-            given.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned())).collect();
-        let names = setup["ports"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let ports = ["PORT"].into_iter().chain(names).zip(free_ports()..);
-        saved.extend(ports.map(|(name, port)| (name.to_owned(), port.to_string())));
-
+        let mut saved = first_variables(setup);
         let mut cluster = None;
         if setup["nodes"] != 0 {
             let settings = settings(setup, directory.path(), modules);
@@ -116,6 +140,7 @@ impl Replay {
         Self { cluster, binary, directory, saved, streams: Vec::new(), started: Vec::new() }
     }
 
+    /// Returns the working directory of the steps.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.directory.path()
@@ -127,20 +152,46 @@ impl Replay {
         self.saved.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
-    /// Runs a step, and returns its answer.
+    /// Runs the step in `line`, and returns its answer if it has one. `recording` only names the file in a panic.
     ///
     /// # Panics
     /// Panics if the answer lacks a part of the recorded one.
     pub async fn check(&mut self, line: &str, recording: &Path) -> Option<Value> {
-        let fill = |line: String, (name, value): &(String, String)| {
-            line.replace(&format!("${name}"), value)
-        };
-        let step = parse(&self.saved.iter().fold(line.to_owned(), fill));
+        let mut line = line.to_owned();
+        for (name, value) in &self.saved {
+            line = line.replace(&format!("${name}"), value);
+        }
+        let step = parse(&line);
+        self.run_without_answer(&step);
+
+        let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
+        let (mut answer, mut problems) = self.ask(&step).await;
+        if step["waits"] == true && !problems.is_empty() {
+            let repeat = async || {
+                (answer, problems) = self.ask(&step).await;
+                problems.is_empty().then_some(())
+            };
+            // The assertion below shows the last problems.
+            let _ = wait_for("the answer is complete", repeat).await;
+        }
+        assert!(problems.is_empty(), "{}, {request}: {problems:#?}", recording.display());
+
+        for (name, pointer) in step["save"].as_object().into_iter().flatten() {
+            let value = answer.pointer(pointer.as_str().unwrap()).and_then(Value::as_str);
+            let value = value.unwrap_or_else(|| panic!("{request}: no {pointer} in {answer}"));
+            self.saved.insert(0, (name.clone(), value.to_owned()));
+        }
+        Some(answer)
+    }
+
+    /// Runs a step `write`, `read`, `start`, `stop` or `kill`. Does nothing for other steps.
+    fn run_without_answer(&mut self, step: &Value) {
         if let Some(file) = step["write"].as_str() {
             fs::write(self.directory().join(file), step["text"].as_str().unwrap()).unwrap();
         } else if let Some(file) = step["read"].as_str() {
             let text = fs::read_to_string(self.directory().join(file)).unwrap();
-            self.saved.insert(0, (step["as"].as_str().unwrap().to_owned(), text.trim().to_owned()));
+            let variable = step["as"].as_str().unwrap();
+            self.saved.insert(0, (variable.to_owned(), text.trim().to_owned()));
         } else if let Some(line) = step["start"].as_str() {
             let log = File::options().create(true).append(true).open(self.directory().join(LOG));
             let child = self.command(line).stdout(Stdio::null()).stderr(log.unwrap()).spawn();
@@ -155,26 +206,9 @@ impl Replay {
                 self.cluster().kill_node(NodeId(node.as_u64().unwrap())).unwrap();
             }
         }
-        let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
-        let (mut answer, mut problems) = self.ask(&step).await;
-        if step["waits"] == true && !problems.is_empty() {
-            let repeat = async || {
-                (answer, problems) = self.ask(&step).await;
-                problems.is_empty().then_some(())
-            };
-            // The assertion below shows the last problems.
-            let _ = wait_for("the answer is complete", repeat).await;
-        }
-        assert!(problems.is_empty(), "{}, {request}: {problems:#?}", recording.display());
-        for (name, pointer) in step["save"].as_object().into_iter().flatten() {
-            let value = answer.pointer(pointer.as_str().unwrap()).and_then(Value::as_str);
-            let value = value.unwrap_or_else(|| panic!("{request}: no {pointer} in {answer}"));
-            self.saved.insert(0, (name.clone(), value.to_owned()));
-        }
-        Some(answer)
     }
 
-    /// Kills the programs of the steps `start`.
+    /// Kills all background programs.
     pub fn kill_started(&mut self) {
         for (_, mut child) in self.started.drain(..) {
             // Fails if the process has ended already.
@@ -187,6 +221,7 @@ impl Replay {
         self.cluster.as_mut().expect("the recording has nodes")
     }
 
+    /// Returns the CLI with the arguments in `line`, and with output in JSON.
     fn command(&self, line: &str) -> Command {
         let words: Vec<&str> = ["-o", "json", "--yes"].into_iter().chain(line.split(' ')).collect();
         let mut command = match &self.cluster {
@@ -199,13 +234,17 @@ impl Replay {
         command
     }
 
-    fn run(&self, line: &str, lines: Option<u64>) -> (i32, Value) {
+    /// Runs the CLI until it exits, or until it has printed `lines` lines.
+    fn run(&self, line: &str, lines: Option<u64>) -> Reply {
         let mut command = self.command(line);
         let Some(lines) = lines else {
             let output = command.output().unwrap();
             let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
-            return (output.status.code().unwrap(), parse(&String::from_utf8(text).unwrap()));
+            let code = output.status.code().unwrap();
+            return Reply { code, answer: parse(&String::from_utf8(text).unwrap()) };
         };
+
+        // A thread reads the output, so that waiting for a line can time out.
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, printed) = std::sync::mpsc::channel();
@@ -213,13 +252,14 @@ impl Replay {
             output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
         let printed = (0..lines).map_while(|_| printed.recv_timeout(DEADLINE).ok());
-        let printed = printed.map(|line| parse(&line)).collect();
+        let answer: Value = printed.map(|line| parse(&line)).collect();
         child.kill().unwrap();
         child.wait().unwrap();
-        (0, printed)
+        Reply { code: 0, answer }
     }
 
-    async fn request(&mut self, step: &Value) -> (i32, Value) {
+    /// Sends the request of a step `admin` or `http`.
+    async fn request(&mut self, step: &Value) -> Reply {
         let line = step["admin"].as_str().or_else(|| step["http"].as_str()).unwrap();
         let address = match step["address"].as_str() {
             Some(address) => address.parse().unwrap(),
@@ -231,18 +271,26 @@ impl Replay {
             let body = step["body"].as_str().unwrap_or_default();
             // A node may not listen yet.
             let (status, body) = client.send(address, method, path, body).await.unwrap_or_default();
-            return (status.into(), parse(&body));
+            return Reply { code: status.into(), answer: parse(&body) };
         }
+        self.request_without_tls(step, line, address)
+    }
+
+    /// Sends a request over plain HTTP/1.0. `line` has its method and path. Of an event stream, reads the first event.
+    fn request_without_tls(&mut self, step: &Value, line: &str, address: SocketAddr) -> Reply {
         let body = match step["file"].as_str() {
             Some(file) => fs::read(self.directory().join(file)).unwrap(),
             None => step["body"].as_str().unwrap_or_default().into(),
         };
-        let (headers, length) = (step["headers"].as_str().unwrap_or_default(), body.len());
+        let headers = step["headers"].as_str().unwrap_or_default();
+        let length = body.len();
         let head = format!(
             "{line} HTTP/1.0\r\nHost: {address}\r\n{headers}Content-Length: {length}\r\n\r\n"
         );
         // A program may not listen yet.
-        let Ok(mut stream) = TcpStream::connect(address) else { return (0, Value::Null) };
+        let Ok(mut stream) = TcpStream::connect(address) else {
+            return Reply { code: 0, answer: Value::Null };
+        };
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
         stream.write_all(&[head.as_bytes(), &body].concat()).unwrap();
 
@@ -260,9 +308,11 @@ impl Replay {
             let body = String::from_utf8_lossy(&body);
             if line == "GET /metrics" { families(&body) } else { parse(&body) }
         };
+        // The headers are recorded only for the HTTP API, and not for the admin API.
         let answer =
             if step["http"].is_null() { body } else { json!({ "headers": headers, "body": body }) };
-        (status.split(' ').nth(1).unwrap().parse().unwrap(), answer)
+        let code = status.split(' ').nth(1).unwrap().parse().unwrap();
+        Reply { code, answer }
     }
 
     async fn address_of_node(&mut self, step: &Value) -> SocketAddr {
@@ -280,15 +330,17 @@ impl Replay {
 
     /// Returns the answer to a step, and how it differs from the recorded one.
     async fn ask(&mut self, step: &Value) -> (Value, Vec<String>) {
-        let (code, answer) = match step["run"].as_str() {
+        let Reply { code, answer } = match step["run"].as_str() {
             Some(line) => self.run(line, step["lines"].as_u64()),
             None => self.request(step).await,
         };
+
         let mut problems = missing(&step["answer"], &answer, "");
-        let may_be_absent = || {
-            DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT).map(|path| format!("/{path} is gone"))
-        };
-        problems.retain(|problem| may_be_absent().all(|absent| *problem != absent));
+        for path in DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT) {
+            let allowed = format!("/{path} is gone");
+            problems.retain(|problem| *problem != allowed);
+        }
+
         if let Some(pointer) = step["exact"].as_str()
             && let Some(recorded) =
                 step.get("answer").and_then(|recorded| recorded.pointer(pointer))
@@ -296,6 +348,7 @@ impl Replay {
         {
             problems.push(format!("{answer} instead of {}", step["answer"]));
         }
+
         if step["code"] != code {
             problems.insert(0, format!("code {code} instead of {}: {answer}", step["code"]));
         }
@@ -312,6 +365,25 @@ impl Drop for Replay {
             eprintln!("--- messages of the started programs\n{log}");
         }
     }
+}
+
+/// Returns the names and values of the variables that the first line of a recording defines.
+fn first_variables(setup: &Value) -> Vec<(String, String)> {
+    let mut variables = Vec::new();
+    if let Some(saved) = setup["saved"].as_object() {
+        for (name, value) in saved {
+            variables.push((name.clone(), value.as_str().unwrap().to_owned()));
+        }
+    }
+
+    let mut port_names = vec!["PORT"];
+    if let Some(names) = setup["ports"].as_array() {
+        port_names.extend(names.iter().filter_map(Value::as_str));
+    }
+    for (name, port) in port_names.into_iter().zip(free_ports()..) {
+        variables.push((name.to_owned(), port.to_string()));
+    }
+    variables
 }
 
 /// Returns the settings for the first line of a recording.

@@ -39,8 +39,8 @@ pub struct PlainClientHandshake {
 }
 
 impl PlainClientHandshake {
-    /// Begins a handshake, and appends the client's whole part of it to `output`. Payloads from the server may
-    /// have at most `payload_bytes_max` bytes.
+    /// Begins a handshake, and appends everything that the client has to send to `output`. Payloads from the
+    /// server may have at most `payload_bytes_max` bytes.
     pub fn start(payload_bytes_max: usize, output: &mut BytesMut) -> Self {
         encode_greeting_start(output);
         encode_greeting_end(Mechanism::Null, false, output);
@@ -87,9 +87,10 @@ mod tests {
     use crate::codec::{Handshake, ServerSecurity, curve::SecretKey};
     use crate::config::Config;
 
-    /// Runs the handshake with a server. Returns the client's result.
+    /// Runs the handshake with a server. Returns true if the client completes it.
     fn connect(security: ServerSecurity) -> Result<bool, ProtocolError> {
-        let (mut to_server, mut to_client) = (BytesMut::new(), BytesMut::new());
+        let mut to_server = BytesMut::new();
+        let mut to_client = BytesMut::new();
         let mut client = PlainClientHandshake::start(1000, &mut to_server);
         let mut server = Handshake::start(&Config::default(), Arc::new(security), &mut to_client);
         for _ in 0..3 {

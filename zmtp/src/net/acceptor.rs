@@ -66,6 +66,7 @@ impl Acceptor {
 
     /// Accepts connections until the application drops the event receiver.
     async fn accept_all(&mut self) {
+        // Until the server knows its clients, connections wait in the backlog of the socket.
         let mut security = self.state.security.clone();
         tokio::select! {
             _ = security.wait_for(|security| **security != crate::ServerSecurity::pending()) => {}

@@ -151,7 +151,7 @@ impl ZmtpServer {
         &self.state.counters
     }
 
-    /// Returns true while new connections are refused, because the server has [`Config::connections`].
+    /// Returns true while new connections are refused, because the server has reached [`Config::connections`].
     pub fn is_full(&self) -> bool {
         self.state.slots.available_permits() == 0
     }

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Much longer than any step takes, so that tests pass on a busy computer.
+/// Much longer than any step takes, so that tests pass on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) const SERVER_GREETING: &[u8; 64] = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\x01NULL\

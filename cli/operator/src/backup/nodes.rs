@@ -1,44 +1,57 @@
-//! Gets the log and snapshots from whichever node has them. Followers come first, to spare the leader.
+//! The source from which a backup copies: gets the log and snapshots from whichever node has them.
+//!
+//! [`Nodes`] keeps a list of the nodes to ask. Followers come first, to spare the leader. A node that fails to send its
+//! log is dropped from the list. A survey of the cluster rebuilds the list when it is empty, and every 30 s.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
+use std::fmt::Display;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_admin_api::{ErrorCode, SnapshotInfo, Status};
+use quorate_admin_api::{ErrorCode, Status};
 use quorate_backup::{ClusterId, Contact, Error, Result, Source, SourceSnapshot};
+use quorate_node::config::Endpoint;
 use quorate_storage::segment::{LogPart, Segment};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::http::RequestError;
-use crate::client::survey::Survey;
-use crate::error::is_too_old;
-use crate::options::GlobalArgs;
+use crate::compat::is_too_old;
+use crate::snapshot::NodeSnapshot;
+use crate::survey::Survey;
+use crate::{AdminClient, Cluster, RequestError};
 
-/// Interval in which the nodes are surveyed again, so that new and restarted ones are found.
+/// Time between two surveys, which find new and restarted nodes.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
-/// No entries are copied during a survey, so a silent node may not delay it for long.
+/// No entries are copied during a survey, so a silent node must not delay it for long.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
-/// Pause between two questions whether a snapshot is written.
+/// Pause between two polls, while a node writes a snapshot.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) struct Nodes {
-    /// Its endpoints grow by those of new members, because the first ones may all be replaced.
-    options: RefCell<GlobalArgs>,
-    /// Admin addresses, best first. A node that fails is left out until the next survey.
+#[derive(Debug)]
+pub struct Nodes {
+    /// Learns the endpoints of new members, because the first ones may all be replaced.
+    cluster: RefCell<Cluster>,
+    /// The admin addresses of the nodes to ask, best first.
     admins: RefCell<Vec<String>>,
     surveyed_at: Cell<Instant>,
 }
 
 impl Nodes {
-    pub(crate) fn new(options: GlobalArgs) -> Self {
-        let surveyed_at = Cell::new(Instant::now());
-        Self { options: RefCell::new(options), admins: RefCell::default(), surveyed_at }
+    pub fn new(cluster: Cluster) -> Self {
+        Self {
+            cluster: RefCell::new(cluster),
+            admins: RefCell::default(),
+            surveyed_at: Cell::new(Instant::now()),
+        }
     }
 
-    /// Returns the nodes to ask, best first.
+    /// Returns the cluster, with the endpoints of all members that were seen so far.
+    pub(super) fn cluster(&self) -> Cluster {
+        self.cluster.borrow().clone()
+    }
+
+    /// Returns the nodes to ask, best first. Runs a survey if one is due.
     async fn admins(&self) -> Result<Vec<String>> {
         if self.admins.borrow().is_empty() {
             self.connect().await?;
@@ -49,28 +62,30 @@ impl Nodes {
         Ok(self.admins.borrow().clone())
     }
 
-    /// Returns the options, with the endpoints of all known members.
-    pub(super) fn options(&self) -> GlobalArgs {
-        self.options.borrow().clone()
+    /// Rebuilds the list of nodes to ask, and adds their endpoints to the cluster. The survey is sorted, best first.
+    fn remember(&self, survey: &Survey) {
+        let answering = survey.nodes.iter().filter(|node| node.status.is_ok());
+        self.admins.replace(answering.map(|node| node.member.admin.clone()).collect());
+        for node in &survey.nodes {
+            if let Ok(endpoint) = node.member.client.parse::<Endpoint>() {
+                self.cluster.borrow_mut().add_endpoint(&endpoint.to_string());
+            }
+        }
     }
 
-    fn timeout(&self) -> Duration {
-        self.options.borrow().timeout
+    /// Returns a client with the deadline for one request.
+    fn client(&self, admin: &str) -> AdminClient {
+        let cluster = self.cluster.borrow();
+        cluster.node(admin, cluster.deadline())
     }
 
-    fn client(&self, address: &str) -> AdminClient {
-        AdminClient::new(address, Instant::now() + self.timeout())
-    }
-
-    async fn log_of(
-        &self,
-        address: &str,
-        cluster: ClusterId,
-        from: u64,
-    ) -> Result<LogPart, String> {
-        match self.client(address).log(cluster, from).await {
+    /// Asks one node for the entries from the index `from` on. The error says why the node is of no use.
+    async fn log_of(&self, admin: &str, cluster: ClusterId, from: u64) -> Result<LogPart, String> {
+        match self.client(admin).log(cluster, from).await {
             Ok(body) if body.is_empty() => Ok(LogPart::End),
-            Ok(body) => Segment::decode(&body).map(LogPart::Entries).map_err(|it| it.to_string()),
+            Ok(body) => {
+                Segment::decode(&body).map(LogPart::Entries).map_err(|error| error.to_string())
+            }
             Err(RequestError::Refused(_, error)) => match error.known_code() {
                 Some(ErrorCode::NotAppliedYet) => Ok(LogPart::NotApplied),
                 Some(ErrorCode::LogPurged) => Ok(LogPart::Purged),
@@ -87,111 +102,133 @@ impl Nodes {
 #[async_trait(?Send)]
 impl Source for Nodes {
     async fn connect(&self) -> Result<Contact> {
-        let options = self.options();
-        let survey = Survey::take(&options, Instant::now() + SURVEY_TIME).await;
+        let survey = self.cluster().survey(Instant::now() + SURVEY_TIME).await;
         self.surveyed_at.set(Instant::now());
         let mut survey = survey.map_err(|error| Error::Cluster(error.message()))?;
         if let Some(text) = survey.different_clusters() {
             return Err(Error::Cluster(text));
         }
-        let rank =
-            |it: &Status| (it.leader.is_some(), it.leader != Some(it.node_id), it.applied_index);
-        survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(rank)));
-        let answering = survey.nodes.iter().filter(|node| node.status.is_ok());
-        self.admins.replace(answering.map(|node| node.member.admin.clone()).collect());
-        let endpoints = &mut self.options.borrow_mut().endpoints;
-        for endpoint in survey.nodes.iter().filter_map(|node| node.member.client.parse().ok()) {
-            if !endpoints.contains(&endpoint) {
-                endpoints.push(endpoint);
-            }
-        }
-        let cluster = survey.statuses().find_map(|it| ClusterId::parse(it.cluster_id.as_deref()?));
-        let has_leader = survey.statuses().any(|it| it.leader == Some(it.node_id));
-        let last_index = survey.statuses().map(|it| it.last_log_index).max().filter(|_| has_leader);
-        cluster.map(|cluster| Contact { cluster, last_index }).ok_or_else(|| {
-            let nodes = survey.nodes.iter();
-            let failed =
-                nodes.filter_map(|it| Some(line(&it.member.admin, it.status.as_ref().err()?)));
-            Error::Cluster(format!("no node names its cluster{}", failed.collect::<String>()))
-        })
+        survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(Preference::of)));
+        self.remember(&survey);
+        contact_of(&survey)
     }
 
-    /// A node without new entries may be cut off, so the nodes are asked until one has some, or the leader has none.
+    /// A node without new entries may be cut off. So the nodes are asked until one has entries, or until the leader
+    /// says that its log ends.
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {
-        let (mut answer, mut failed) = (None, String::new());
-        for address in self.admins().await? {
-            match self.log_of(&address, cluster, from).await {
+        let mut is_purged = false;
+        let mut is_not_applied = false;
+        let mut failures = String::new();
+        for admin in self.admins().await? {
+            match self.log_of(&admin, cluster, from).await {
                 Ok(part @ (LogPart::Entries(_) | LogPart::End)) => return Ok(part),
-                Ok(LogPart::Purged) => answer = Some(LogPart::Purged),
-                Ok(LogPart::NotApplied) => answer = answer.or(Some(LogPart::NotApplied)),
+                Ok(LogPart::Purged) => is_purged = true,
+                Ok(LogPart::NotApplied) => is_not_applied = true,
                 Err(why) => {
-                    failed += &line(&address, &why);
-                    self.admins.borrow_mut().retain(|other| *other != address);
+                    failures += &failure_line(&admin, &why);
+                    self.admins.borrow_mut().retain(|other| *other != admin);
                 }
             }
         }
-        answer.ok_or_else(|| Error::Cluster(format!("no node sends its log{failed}")))
+        if is_purged {
+            Ok(LogPart::Purged)
+        } else if is_not_applied {
+            Ok(LogPart::NotApplied)
+        } else {
+            Err(Error::Cluster(format!("no node sends its log{failures}")))
+        }
     }
 
     async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>> {
-        let mut failed = String::new();
-        for address in self.admins().await? {
-            // Any applied state will do, since the log follows it.
-            match self.client(&address).begin_snapshot(true).await {
-                Ok(info) => {
-                    // If this snapshot fails, for example on a full disk, another node writes the next.
-                    self.admins.borrow_mut().sort_by_key(|other| *other == address);
-                    return Ok(Box::new(NodeSnapshot { address, timeout: self.timeout(), info }));
+        // Any applied state will do, since the log follows it.
+        let stale = true;
+        let request_timeout = self.cluster.borrow().timeout();
+        let mut failures = String::new();
+        for admin in self.admins().await? {
+            match NodeSnapshot::begin(self.client(&admin), stale, request_timeout).await {
+                Ok(snapshot) => {
+                    // Move the node to the end of the list. If this snapshot fails, for example on a full disk,
+                    // another node then writes the next one.
+                    self.admins.borrow_mut().sort_by_key(|other| *other == admin);
+                    return Ok(Box::new(SnapshotToCopy(snapshot)));
                 }
-                Err(error) => failed += &line(&address, &error),
+                Err(error) => failures += &failure_line(&admin, &error),
             }
         }
-        Err(Error::Cluster(format!("no node begins a snapshot{failed}")))
+        Err(Error::Cluster(format!("no node begins a snapshot{failures}")))
     }
 }
 
-fn line(address: &str, why: &dyn std::fmt::Display) -> String {
-    format!("\n  {address}: {why}")
+/// Orders the nodes: the greatest value is asked first. The fields are compared from top to bottom.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Preference {
+    knows_a_leader: bool,
+    is_not_the_leader: bool,
+    applied_index: u64,
 }
 
-struct NodeSnapshot {
-    address: String,
-    timeout: Duration,
-    info: SnapshotInfo,
-}
-
-impl NodeSnapshot {
-    fn client(&self) -> AdminClient {
-        AdminClient::new(&self.address, Instant::now() + self.timeout)
+impl Preference {
+    fn of(status: &Status) -> Self {
+        Self {
+            knows_a_leader: status.leader.is_some(),
+            is_not_the_leader: !leads(status),
+            applied_index: status.applied_index,
+        }
     }
+}
 
+fn leads(status: &Status) -> bool {
+    status.leader == Some(status.node_id)
+}
+
+/// Returns the id of the cluster, and the end of its log if it has a leader.
+fn contact_of(survey: &Survey) -> Result<Contact> {
+    let mut ids = survey.statuses().filter_map(|status| status.cluster_id.as_deref());
+    let Some(cluster) = ids.find_map(ClusterId::parse) else {
+        let mut text = "no node names its cluster".to_owned();
+        for node in &survey.nodes {
+            if let Err(error) = &node.status {
+                text += &failure_line(&node.member.admin, error);
+            }
+        }
+        return Err(Error::Cluster(text));
+    };
+    let last_index = if survey.statuses().any(leads) {
+        survey.statuses().map(|status| status.last_log_index).max()
+    } else {
+        None
+    };
+    Ok(Contact { cluster, last_index })
+}
+
+fn failure_line(admin: &str, why: &dyn Display) -> String {
+    format!("\n  {admin}: {why}")
+}
+
+/// Gives a [`NodeSnapshot`] the interface and the errors that the copier expects.
+struct SnapshotToCopy(NodeSnapshot);
+
+impl SnapshotToCopy {
     fn failed(&self, error: &RequestError) -> Error {
-        Error::Cluster(format!("the snapshot of {} failed: {error}", self.address))
+        Error::Cluster(format!("the snapshot of {} failed: {error}", self.0.address()))
     }
 }
 
 #[async_trait(?Send)]
-impl SourceSnapshot for NodeSnapshot {
+impl SourceSnapshot for SnapshotToCopy {
     fn index(&self) -> u64 {
-        self.info.index
+        self.0.info.index
     }
 
     async fn chunks(&self) -> Result<u64> {
-        loop {
-            let info = self.client().snapshot(&self.info).await;
-            if let Some(chunks) = info.map_err(|error| self.failed(&error))?.chunks {
-                return Ok(chunks);
-            }
-            sleep(POLL_PAUSE).await;
-        }
+        self.0.wait_until_written(POLL_PAUSE).await.map_err(|error| self.failed(&error))
     }
 
     async fn chunk(&self, number: u64) -> Result<Bytes> {
-        self.client().snapshot_chunk(&self.info, number).await.map_err(|error| self.failed(&error))
+        self.0.chunk(number).await.map_err(|error| self.failed(&error))
     }
 
     async fn end(&self) {
-        // If this fails, the node deletes the snapshot a minute later.
-        let _ = self.client().delete_snapshot(&self.info).await;
+        self.0.delete().await;
     }
 }

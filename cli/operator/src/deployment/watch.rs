@@ -1,78 +1,89 @@
-//! Follows a check or a migration while a request waits for it.
+//! Extends the deadline of a request for as long as the leader is working on it.
+//!
+//! The leader answers a check or an activation only when it has read or migrated all data, which can take any time.
+//! So a second connection polls the leader. Each sign of progress postpones the deadline, and is shown to the user.
 
 use std::time::Duration;
 
 use quorate_admin_api::{ModuleMigration, ModuleOverview};
 use tokio::time::{Instant, sleep};
 
-use super::admin_api::AdminClient;
-use super::http::RequestError;
-use super::leader::MovableDeadline;
-use crate::terminal::progress::Progress;
+use super::dialog::Dialog;
+use crate::http::TIMED_OUT;
+use crate::leader::MovableDeadline;
+use crate::{AdminClient, RequestError};
 
-const POLL_PAUSE: Duration = Duration::from_millis(500);
-/// Without a terminal, a line shows the progress at this interval.
-const LINE_PAUSE: Duration = Duration::from_secs(5);
-/// The request itself has no deadline that matters.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Without a progress bar, a line shows the progress at this interval.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// The time limit of the request itself. It never expires, so that only the movable deadline counts.
 const ENDLESS: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Gives a request time for as long as the leader works on it. Large data can take any time.
 pub(super) struct ProgressWatch<'a> {
-    pub(super) progress: &'a Progress,
+    pub(super) dialog: &'a dyn Dialog,
     pub(super) deadline: MovableDeadline,
     /// The time that is left after each sign of progress.
     pub(super) patience: Duration,
 }
 
 impl ProgressWatch<'_> {
+    /// Sends a request to the leader, and waits for the answer until the movable deadline.
     pub(super) async fn request<T>(
         &self,
-        admin: AdminClient,
+        leader: AdminClient,
         send: impl AsyncFnOnce(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         tokio::select! {
-            answer = send(admin.until(Instant::now() + ENDLESS)) => answer,
-            () = self.follow(&admin) => Err(RequestError::NoAnswer("no answer in time".to_owned())),
+            answer = send(leader.until(Instant::now() + ENDLESS)) => answer,
+            () = self.poll_until_deadline(&leader) => {
+                Err(RequestError::NoAnswer(TIMED_OUT.to_owned()))
+            }
         }
     }
 
-    /// Returns when the deadline has passed.
-    async fn follow(&self, admin: &AdminClient) {
-        let mut next_line = Instant::now() + LINE_PAUSE;
+    async fn poll_until_deadline(&self, leader: &AdminClient) {
+        let progress = self.dialog.progress();
+        let mut next_line_at = Instant::now() + LINE_INTERVAL;
         let mut last_step = None;
         while Instant::now() < self.deadline.get() {
-            sleep(POLL_PAUSE.min(self.deadline.get() - Instant::now())).await;
-            let Ok(overview) = admin.until(self.deadline.get()).modules().await else { continue };
-            // A migration stands still without a majority. A check ends then.
+            sleep(POLL_INTERVAL.min(self.deadline.get() - Instant::now())).await;
+            let Ok(overview) = leader.until(self.deadline.get()).modules().await else { continue };
+
+            // Without a majority, a check ends, but a migration only stands still. So a running check always counts
+            // as progress, and a migration counts only if its step has changed.
             let step = overview.migration.as_ref().map(|migration| migration.step);
-            if overview.check.is_some() || std::mem::replace(&mut last_step, step) != step {
+            if overview.check.is_some() {
+                self.deadline.allow(self.patience);
+            } else if step != last_step {
+                last_step = step;
                 self.deadline.allow(self.patience);
             }
-            let Some(text) = describe(&overview) else { continue };
-            if self.progress.is_shown() {
-                self.progress.set_message(text);
-            } else if Instant::now() >= next_line {
-                eprintln!("{text}");
-                next_line = Instant::now() + LINE_PAUSE;
+
+            let Some(text) = describe_work(&overview) else { continue };
+            if progress.is_shown() {
+                progress.set_message(text);
+            } else if Instant::now() >= next_line_at {
+                self.dialog.inform(&text);
+                next_line_at = Instant::now() + LINE_INTERVAL;
             }
         }
     }
 }
 
-fn describe(overview: &ModuleOverview) -> Option<String> {
-    let check = overview.check.as_ref().map(ToString::to_string);
-    overview
-        .migration
-        .as_ref()
-        .map(|migration| format!("migrating the data: {}", step_of(migration)))
-        .or(check)
+/// Returns `None` if the leader runs neither a migration nor a check.
+fn describe_work(overview: &ModuleOverview) -> Option<String> {
+    match &overview.migration {
+        Some(migration) => Some(format!("migrating the data: {}", describe_step(migration))),
+        None => overview.check.as_ref().map(ToString::to_string),
+    }
 }
 
-/// Shows the step of a migration, with the total if the node knows it.
-pub(crate) fn step_of(ModuleMigration { step, steps, .. }: &ModuleMigration) -> String {
-    match steps {
-        // Commands may have added rows since the check.
-        Some(steps) => format!("step {step} of about {}", steps.max(step)),
+/// Describes the step of a migration, with the total if the node knows it.
+pub fn describe_step(migration: &ModuleMigration) -> String {
+    let step = migration.step;
+    match migration.steps {
+        // The total is from the check. Commands may have added rows since then.
+        Some(total) => format!("step {step} of about {}", total.max(step)),
         None => format!("step {step}"),
     }
 }

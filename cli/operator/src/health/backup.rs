@@ -1,4 +1,7 @@
-//! Judges the reports that the nodes have from the backup.
+//! Judges the backup of a cluster.
+//!
+//! The backup runs outside the cluster. `quorate backup run` (the *copy*) and `quorate backup verify` (the
+//! *verification*) each send a report to all nodes, which keep the newest ones in memory and show them in their status.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +10,7 @@ use quorate_admin_api::{
 };
 use serde::Serialize;
 
-use crate::terminal::escape::one_line;
+use crate::escape::one_line;
 
 /// `quorate backup run` reports at least every 30 s.
 const COPY_SECONDS_MAX: u64 = 120;
@@ -17,11 +20,11 @@ const NO_REPORT: &str =
     "backup: unknown; the nodes have no report of `quorate backup run` since they started";
 
 #[derive(Debug, Serialize)]
-pub(super) struct BackupVerdict {
+pub struct BackupVerdict {
     /// True if there is an archive, and both reports of each archive are [`ReportState::Ok`].
     ok: bool,
     /// The verdict for people.
-    pub(super) lines: Vec<String>,
+    pub lines: Vec<String>,
     archives: Vec<ArchiveVerdict>,
 }
 
@@ -32,7 +35,7 @@ struct ArchiveVerdict {
     verification: Option<JudgedReport>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 struct JudgedReport {
     state: ReportState,
     #[serde(flatten)]
@@ -43,63 +46,90 @@ struct JudgedReport {
 #[serde(rename_all = "kebab-case")]
 enum ReportState {
     Ok,
+    /// The command should have reported again by now.
     Old,
+    /// The command has failed, or has found nothing to restore.
     Problem,
+    /// The archive has the data of a different cluster.
     OtherCluster,
 }
 
 impl BackupVerdict {
-    pub(super) fn new<'a>(statuses: impl Iterator<Item = &'a Status>) -> Self {
-        let mut archives = BTreeMap::<&str, Vec<(&ReceivedBackupReport, &Status)>>::new();
+    /// Judges the reports in the statuses of all nodes that have answered.
+    pub fn new<'a>(statuses: impl Iterator<Item = &'a Status>) -> Self {
+        let mut reports_by_archive = BTreeMap::<&str, Vec<JudgedReport>>::new();
         for status in statuses {
             for received in &status.backup {
-                archives.entry(&received.report.archive).or_default().push((received, status));
+                let reports = reports_by_archive.entry(&received.report.archive).or_default();
+                reports.push(JudgedReport::new(received, status));
             }
         }
-        let archives = Vec::from_iter(archives.into_iter().map(|(archive, reports)| {
-            // A node may have missed a report. Of two that are equally new, the worse one counts.
-            let newest = |kind, seconds_max| {
-                let reports = reports.iter().filter(|(it, _)| it.report.kind == kind);
-                let judged = reports.map(|(it, node)| JudgedReport::new(it, node, seconds_max));
-                judged.min_by_key(|it| (it.received.age_seconds, it.state == ReportState::Ok))
-            };
-            ArchiveVerdict {
-                archive: archive.to_owned(),
-                copy: newest(BackupReportKind::Copy, COPY_SECONDS_MAX),
-                verification: newest(BackupReportKind::Verification, VERIFICATION_SECONDS_MAX),
-            }
-        }));
+        let archives: Vec<ArchiveVerdict> = reports_by_archive
+            .into_iter()
+            .map(|(archive, reports)| ArchiveVerdict::new(archive, &reports))
+            .collect();
         if archives.is_empty() {
             return Self { ok: false, lines: vec![NO_REPORT.to_owned()], archives };
         }
-        let is_ok =
-            |it: &Option<JudgedReport>| it.as_ref().is_some_and(|it| it.state == ReportState::Ok);
-        let ok = archives.iter().all(|it| is_ok(&it.copy) && is_ok(&it.verification));
-        Self { ok, lines: archives.iter().flat_map(ArchiveVerdict::lines).collect(), archives }
+        Self {
+            ok: archives.iter().all(ArchiveVerdict::is_ok),
+            lines: archives.iter().flat_map(ArchiveVerdict::lines).collect(),
+            archives,
+        }
     }
 }
 
 impl ArchiveVerdict {
+    /// `reports` has the reports about this archive from all nodes.
+    fn new(archive: &str, reports: &[JudgedReport]) -> Self {
+        Self {
+            archive: archive.to_owned(),
+            copy: newest(reports, BackupReportKind::Copy),
+            verification: newest(reports, BackupReportKind::Verification),
+        }
+    }
+
+    fn is_ok(&self) -> bool {
+        self.copy.as_ref().is_some_and(JudgedReport::is_ok)
+            && self.verification.as_ref().is_some_and(JudgedReport::is_ok)
+    }
+
     fn lines(&self) -> [String; 2] {
-        let missing = |command| {
+        let missing = |command: &str| {
             format!("the nodes have no report of `quorate backup {command}` since they started")
         };
-        let copy = self.copy.as_ref().map_or_else(|| missing("run"), JudgedReport::copy_text);
-        let verification = self
-            .verification
-            .as_ref()
-            .map_or_else(|| missing("verify"), JudgedReport::verification_text);
+        let copy = match &self.copy {
+            Some(report) => report.copy_text(),
+            None => missing("run"),
+        };
+        let verification = match &self.verification {
+            Some(report) => report.verification_text(),
+            None => missing("verify"),
+        };
         [copy, verification].map(|text| one_line(&format!("backup {}: {text}", self.archive)))
     }
 }
 
+/// Returns the newest report of a kind, because a node may have missed one. Of two that are equally new, the worse
+/// one counts.
+fn newest(reports: &[JudgedReport], kind: BackupReportKind) -> Option<JudgedReport> {
+    let of_kind = reports.iter().filter(|judged| judged.received.report.kind == kind);
+    of_kind.min_by_key(|judged| (judged.received.age_seconds, judged.is_ok())).cloned()
+}
+
 impl JudgedReport {
-    fn new(received: &ReceivedBackupReport, node: &Status, seconds_max: u64) -> Self {
-        let BackupReport { cluster_id, restorable, problem, .. } = &received.report;
-        // A command that cannot read the archive may know no cluster.
-        let state = if !cluster_id.is_empty() && node.cluster_id.as_ref() != Some(cluster_id) {
+    /// `node` is the status of the node that has received the report.
+    fn new(received: &ReceivedBackupReport, node: &Status) -> Self {
+        let BackupReport { kind, cluster_id, restorable, problem, .. } = &received.report;
+        let seconds_max = match kind {
+            BackupReportKind::Copy => COPY_SECONDS_MAX,
+            _ => VERIFICATION_SECONDS_MAX,
+        };
+        // A command that cannot read the archive may not know whose data it has.
+        let names_a_cluster = !cluster_id.is_empty();
+        let state = if names_a_cluster && node.cluster_id.as_ref() != Some(cluster_id) {
             ReportState::OtherCluster
-        } else if problem.is_some() || restorable.is_none() || cluster_id.is_empty() {
+        } else if problem.is_some() || restorable.is_none() || !names_a_cluster {
             ReportState::Problem
         } else if received.age_seconds > seconds_max {
             ReportState::Old
@@ -109,9 +139,14 @@ impl JudgedReport {
         Self { state, received: received.clone() }
     }
 
+    fn is_ok(&self) -> bool {
+        self.state == ReportState::Ok
+    }
+
     fn copy_text(&self) -> String {
         let ReceivedBackupReport { report, age_seconds } = &self.received;
-        let (age, cluster) = (age(*age_seconds), &report.cluster_id);
+        let age = format_age(*age_seconds);
+        let cluster = &report.cluster_id;
         let range = match &report.restorable {
             Some(RestorableTimes { from, to }) => format!("can be restored from {from} to {to}"),
             None => "nothing can be restored".to_owned(),
@@ -133,7 +168,8 @@ impl JudgedReport {
 
     fn verification_text(&self) -> String {
         let ReceivedBackupReport { report, age_seconds } = &self.received;
-        let (age, cluster) = (age(*age_seconds), &report.cluster_id);
+        let age = format_age(*age_seconds);
+        let cluster = &report.cluster_id;
         match self.state {
             ReportState::Ok if report.left_out.is_empty() => format!("verified {age} ago"),
             ReportState::Ok => {
@@ -152,7 +188,8 @@ impl JudgedReport {
     }
 }
 
-fn age(seconds: u64) -> String {
+/// Uses the largest unit of which there are at least two.
+fn format_age(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),

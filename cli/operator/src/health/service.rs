@@ -1,26 +1,37 @@
-//! Problems of a cluster as a part of a service: stuck messages, and a wrong entry in the file of services.
+//! Finds the problems of a cluster as a part of a service: messages to other clusters that are stuck, and a stored
+//! place that differs from the one in the file of services.
 
-use tokio::time::Instant;
+use quorate_schema::Place;
 
-use super::LEADER_TIMEOUT;
-use crate::client::leader::LeaderClient;
-use crate::client::place::{check_stored, service_info};
-use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
+use crate::escape::one_line;
+use crate::leader::LeaderClient;
+use crate::place::{check_stored, service_info};
 
-/// Asks the leader at the admin address `leader`.
-pub(super) async fn problems(options: &GlobalArgs, leader: &str) -> Vec<String> {
-    let leader = LeaderClient::new(options, Instant::now() + LEADER_TIMEOUT).at(leader.to_owned());
+/// Asks the leader. `listed` is the place of the cluster in the file of services, if it is in one.
+pub(super) async fn problems(leader: LeaderClient, listed: Option<&Place>) -> Vec<String> {
     let info = match service_info(leader).await {
         Ok(info) => info,
         Err(error) => {
             return vec![format!("it is unknown whether messages are stuck: {}", error.message())];
         }
     };
-    let misplaced = options.place().and_then(|listed| match &info.place {
-        Some(stored) => check_stored(&listed, stored).err(),
-        None => (listed.count > 1)
-            .then(|| "the cluster has no place yet: deploy to the whole service".to_owned()),
-    });
-    misplaced.iter().chain(&info.stuck_pairs).map(|problem| one_line(problem)).collect()
+    let mut problems = Vec::new();
+    if let Some(listed) = listed
+        && let Some(problem) = place_problem(listed, info.place.as_ref())
+    {
+        problems.push(problem);
+    }
+    problems.extend(info.stuck_pairs);
+    problems.iter().map(|problem| one_line(problem)).collect()
+}
+
+fn place_problem(listed: &Place, stored: Option<&Place>) -> Option<String> {
+    match stored {
+        Some(stored) => check_stored(listed, stored).err(),
+        None if listed.count > 1 => {
+            Some("the cluster has no place yet: deploy to the whole service".to_owned())
+        }
+        // A service with one partition works without a stored place.
+        None => None,
+    }
 }

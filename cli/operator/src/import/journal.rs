@@ -1,7 +1,18 @@
-//! The local file that says how far an import has come.
+//! The local file that records how far an import has come in one cluster.
 //!
-//! Idempotency keys expire, and they change if the input is edited. With the journal, a later run needs the cluster's
-//! memory for one command at most.
+//! Idempotency keys alone are not enough: they expire, and they change if the input is edited. With the journal, a
+//! later run needs the cluster's memory for one command at most.
+//!
+//! The journal counts the commands that are *done*. The next command is in one of two states:
+//!
+//! - *Unsent*: it has not taken effect. [`Journal::begin_attempt`] makes it pending.
+//! - *Pending*: it may have taken effect. Once it is applied, [`Journal::advance`] makes it done. If it is refused,
+//!   [`Journal::note_refusal`] makes it unsent again, with a new idempotency key.
+//!
+//! The rule is that a command is pending on disk before it leaves this process. After a crash, the next run thus repeats
+//! that command with the same idempotency key, but only while the cluster is sure to remember this key.
+//!
+//! Release 0.1.3 wrote such journals. Their JSON, their names and the way in which keys are derived must not change.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -11,96 +22,163 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use crate::client::keyed::{REPEATABLE_TIME, digest};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::keyed::{REPEATABLE_TIME, digest};
+use crate::{CliError, Exit, Result, Slug};
 
-/// Each write replaces one sector, so a crash leaves the old or the new state.
+/// The JSON is padded to this length. Each write then replaces one sector, so a crash leaves the old or the new state.
 const FILE_BYTES: usize = 512;
 
+/// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct ImportState {
-    /// The common part of all idempotency keys.
-    pub(super) id: String,
+struct ImportState {
+    /// The common part of all idempotency keys. Empty until the import has begun.
+    id: String,
     /// The log index of the last reinstallation before the import, or 0.
-    pub(super) reinstalled: u64,
+    reinstalled: u64,
     /// The index and time of the last activation before the import. A restore keeps them.
-    pub(super) activation: String,
-    /// The number of commands that are applied or skipped, and their hash.
-    pub(super) done: usize,
-    pub(super) hash: String,
+    activation: String,
+    /// The number of commands that are applied or skipped.
+    done: usize,
+    /// The [`chain_hash`] of the commands that are done.
+    hash: String,
     /// The number of refusals of the next command. The cluster would repeat a refusal for the same idempotency key.
-    pub(super) refusals: u32,
-    /// The hash of the next command and the time of its first attempt, while its outcome is unknown.
-    pub(super) pending: Option<(String, SystemTime)>,
+    refusals: u32,
+    pending: Option<PendingCommand>,
     /// The hash of all commands of a pipe, if the last run has reached its end.
     #[serde(default)]
-    pub(super) finished: Option<String>,
+    finished: Option<String>,
 }
 
+/// A command whose outcome is unknown. In the file, this is an array of its two fields.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "(String, SystemTime)", into = "(String, SystemTime)")]
+struct PendingCommand {
+    /// The [`chain_hash`] of all commands up to and including this one.
+    hash: String,
+    first_attempt: SystemTime,
+}
+
+impl From<(String, SystemTime)> for PendingCommand {
+    fn from((hash, first_attempt): (String, SystemTime)) -> Self {
+        Self { hash, first_attempt }
+    }
+}
+
+impl From<PendingCommand> for (String, SystemTime) {
+    fn from(pending: PendingCommand) -> Self {
+        (pending.hash, pending.first_attempt)
+    }
+}
+
+/// An open journal. Its file is locked. Only [`Self::begin_attempt`] and [`Self::save`] write to it.
 pub(super) struct Journal {
     path: PathBuf,
     file: File,
-    pub(super) state: ImportState,
+    state: ImportState,
 }
 
 impl Journal {
-    /// Opens or creates the file. The state of a new one has no id. With `is_reset`, the content is ignored.
-    /// Fails while another import has the file.
-    pub(super) fn open(path: PathBuf, is_reset: bool) -> Result<Self> {
-        let open = || -> io::Result<(File, ImportState)> {
-            path.parent().map(fs::create_dir_all).transpose()?;
-            let mut file =
-                File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
-            file.try_lock()?;
-            let mut text = String::new();
-            if is_reset || file.read_to_string(&mut text)? == 0 {
-                return Ok((file, ImportState::default()));
-            }
-            Ok((file, serde_json::from_str(&text)?))
-        };
-        let (file, state) = open().map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => {
-                CliError::new(Exit::REFUSED, Slug::NotApplied, "the same import is running already")
-                    .hint("nothing was sent; wait until the other process has ended")
-            }
-            _ => unusable(&path, &error),
-        })?;
-        Ok(Self { path, file, state })
+    /// Opens or creates the file. Fails while another import has it open.
+    pub(super) fn open(path: PathBuf) -> Result<Self> {
+        let mut journal = Self::open_as_empty(path)?;
+        let state = read_state(&journal.file);
+        journal.state = state.map_err(|error| unusable(&journal.path, &error))?;
+        Ok(journal)
     }
 
-    /// Returns the number of commands that are done or pending, and their hash.
-    pub(super) fn sent(&self) -> (usize, &str) {
-        match &self.state.pending {
-            Some((hash, _)) => (self.state.done + 1, hash),
-            None => (self.state.done, &self.state.hash),
+    /// Like [`Self::open`], but ignores the content of the file, even if it is damaged.
+    pub(super) fn open_as_empty(path: PathBuf) -> Result<Self> {
+        match open_locked(&path) {
+            Ok(file) => Ok(Self { path, file, state: ImportState::default() }),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let text = "the same import is running already";
+                Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+                    .hint("nothing was sent; wait until the other process has ended"))
+            }
+            Err(error) => Err(unusable(&path, &error)),
         }
     }
 
+    /// Returns true if no import has begun.
+    pub(super) fn is_empty(&self) -> bool {
+        self.state.id.is_empty()
+    }
+
+    /// Returns the log index of the last reinstallation before the import began, or 0.
+    pub(super) fn reinstall_index(&self) -> u64 {
+        self.state.reinstalled
+    }
+
+    /// Forgets all progress. The id is complete once [`Self::add_to_id`] has got all commands of the input.
+    pub(super) fn restart(&mut self, id_seed: String, reinstall_index: u64, activation: String) {
+        self.state = ImportState {
+            id: id_seed,
+            reinstalled: reinstall_index,
+            activation,
+            ..ImportState::default()
+        };
+    }
+
+    pub(super) fn add_to_id(&mut self, command: &str) {
+        self.state.id = chain_hash(&self.state.id, command);
+    }
+
+    pub(super) fn done_count(&self) -> usize {
+        self.state.done
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.state.pending.is_some()
+    }
+
+    /// Returns the number of commands that are done or pending.
+    pub(super) fn sent_count(&self) -> usize {
+        if self.is_pending() { self.state.done + 1 } else { self.state.done }
+    }
+
+    /// Returns the hash of the commands that are done or pending.
+    pub(super) fn sent_hash(&self) -> &str {
+        match &self.state.pending {
+            Some(pending) => &pending.hash,
+            None => &self.state.hash,
+        }
+    }
+
+    /// Returns the hash of the input, if that was a pipe and the last run has reached its end.
+    pub(super) fn finished_pipe(&self) -> Option<&str> {
+        self.state.finished.as_deref()
+    }
+
+    pub(super) fn set_finished_pipe(&mut self, hash: Option<&str>) {
+        self.state.finished = hash.map(str::to_owned);
+    }
+
     /// Returns the idempotency key of the next command.
-    pub(super) fn key(&self) -> [u8; 16] {
+    pub(super) fn idempotency_key(&self) -> [u8; 16] {
         digest(&format!("{} {} {}", self.state.id, self.state.done, self.state.refusals))
     }
 
-    /// Call this before each attempt. Fails if the cluster may have forgotten an earlier one.
-    pub(super) fn begin(&mut self, command: &str) -> Result<()> {
-        let Some((_, since)) = &self.state.pending else {
-            self.state.pending = Some((chained(&self.state.hash, command), SystemTime::now()));
+    /// Call this before each attempt to send the next command. Fails if the cluster may have forgotten an earlier attempt.
+    pub(super) fn begin_attempt(&mut self, command: &str) -> Result<()> {
+        let Some(pending) = &self.state.pending else {
+            let hash = chain_hash(&self.state.hash, command);
+            self.state.pending = Some(PendingCommand { hash, first_attempt: SystemTime::now() });
             return self.save();
         };
-        if since.elapsed().is_ok_and(|age| age < REPEATABLE_TIME) {
+        if pending.first_attempt.elapsed().is_ok_and(|age| age < REPEATABLE_TIME) {
             return Ok(());
         }
         let text = "an earlier attempt may have been applied, and the cluster may have forgotten it by now";
         Err(CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text))
     }
 
-    /// Goes on to the next command. The next [`Self::begin`] saves this.
+    /// Marks the next command as done.
     pub(super) fn advance(&mut self, command: &str) {
-        let state = &mut self.state;
-        state.hash = chained(&state.hash, command);
-        (state.done, state.refusals, state.pending) = (state.done + 1, 0, None);
+        self.state.hash = chain_hash(&self.state.hash, command);
+        self.state.done += 1;
+        self.state.refusals = 0;
+        self.state.pending = None;
     }
 
     pub(super) fn note_refusal(&mut self) {
@@ -108,23 +186,87 @@ impl Journal {
         self.state.pending = None;
     }
 
+    /// Returns once the state is on disk.
     pub(super) fn save(&self) -> Result<()> {
-        let json = serde_json::to_string(&self.state).map_err(io::Error::from);
-        json.and_then(|json| self.file.write_all_at(format!("{json:FILE_BYTES$}").as_bytes(), 0))
-            .and_then(|()| self.file.sync_data())
-            .map_err(|error| unusable(&self.path, &error))
+        write_state(&self.file, &self.state).map_err(|error| unusable(&self.path, &error))
     }
 }
 
-/// Returns the states of the readable journals whose names begin with `prefix`.
-pub(super) fn states_in(directory: &Path, prefix: &str) -> Vec<ImportState> {
-    let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    let files = files.filter(|file| file.file_name().to_string_lossy().starts_with(prefix));
-    files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok()).collect()
+/// The journals of one input, one for each cluster to which it was sent. Their names are `import-INPUT-CLUSTER.json`.
+pub(super) struct JournalFiles<'a> {
+    directory: &'a Path,
+    /// The part of the names before the id of the cluster.
+    prefix: String,
 }
 
-pub(super) fn chained(hash: &str, command: &str) -> String {
+impl<'a> JournalFiles<'a> {
+    /// `origin` identifies the input.
+    pub(super) fn new(directory: &'a Path, origin: &str) -> Self {
+        Self { directory, prefix: format!("import-{}-", hex::encode(digest(origin))) }
+    }
+
+    pub(super) fn path_for(&self, cluster_id: &str) -> PathBuf {
+        self.directory.join(self.name_for(cluster_id))
+    }
+
+    /// Returns true if the cluster has a readable journal.
+    pub(super) fn exists_for(&self, cluster_id: &str) -> bool {
+        !self.readable_states(&self.name_for(cluster_id)).is_empty()
+    }
+
+    /// Returns, from each readable journal, the last activation before its import began.
+    pub(super) fn activations(&self) -> Vec<String> {
+        self.readable_states(&self.prefix).into_iter().map(|state| state.activation).collect()
+    }
+
+    fn name_for(&self, cluster_id: &str) -> String {
+        format!("{}{cluster_id}.json", self.prefix)
+    }
+
+    fn readable_states(&self, name_prefix: &str) -> Vec<ImportState> {
+        let Ok(entries) = fs::read_dir(self.directory) else { return Vec::new() };
+        let mut states = Vec::new();
+        for entry in entries.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(name_prefix)
+                && let Ok(json) = fs::read(entry.path())
+                && let Ok(state) = serde_json::from_slice(&json)
+            {
+                states.push(state);
+            }
+        }
+        states
+    }
+}
+
+/// Extends the hash of a sequence of commands by one more. The hash of no command is the empty string.
+pub(super) fn chain_hash(hash: &str, command: &str) -> String {
     hex::encode(digest(&format!("{hash} {command}")))
+}
+
+/// Fails with [`io::ErrorKind::WouldBlock`] if the file is locked already.
+fn open_locked(path: &Path) -> io::Result<File> {
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
+    }
+    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    file.try_lock()?;
+    Ok(file)
+}
+
+fn read_state(mut file: &File) -> io::Result<ImportState> {
+    let mut json = String::new();
+    file.read_to_string(&mut json)?;
+    if json.is_empty() {
+        return Ok(ImportState::default());
+    }
+    Ok(serde_json::from_str(&json)?)
+}
+
+fn write_state(file: &File, state: &ImportState) -> io::Result<()> {
+    let json = serde_json::to_string(state)?;
+    let padded = format!("{json:FILE_BYTES$}");
+    file.write_all_at(padded.as_bytes(), 0)?;
+    file.sync_data()
 }
 
 fn unusable(path: &Path, error: &io::Error) -> CliError {
@@ -138,23 +280,42 @@ mod tests {
     #[test]
     fn pending_command_is_repeated_only_unchanged_and_in_time() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Journal::open(directory.path().join("journal"), false);
+        let open = || Journal::open(directory.path().join("journal"));
+        let hash_of_a = chain_hash("", "a");
+
         let mut first = open().unwrap();
         first.advance("a");
-        first.begin("b").unwrap();
+        first.begin_attempt("b").unwrap();
         assert_eq!(open().err().map(|error| error.exit()), Some(Exit::REFUSED));
-        let first_key = first.key();
+        let first_key = first.idempotency_key();
         drop(first);
 
         let mut second = open().unwrap();
-        assert_eq!(second.key(), first_key);
-        assert_eq!(second.sent(), (2, &*chained(&chained("", "a"), "b")));
-        assert_eq!(second.begin("b"), Ok(()));
-        second.state.pending.as_mut().unwrap().1 -= REPEATABLE_TIME;
-        assert_eq!(second.begin("b").unwrap_err().exit(), Exit::UNKNOWN);
+        assert_eq!(second.idempotency_key(), first_key);
+        assert_eq!(second.sent_count(), 2);
+        assert_eq!(second.sent_hash(), chain_hash(&hash_of_a, "b"));
+        assert_eq!(second.begin_attempt("b"), Ok(()));
+        second.state.pending.as_mut().unwrap().first_attempt -= REPEATABLE_TIME;
+        assert_eq!(second.begin_attempt("b").unwrap_err().exit(), Exit::UNKNOWN);
 
         second.note_refusal();
-        assert_ne!(second.key(), first_key);
-        assert_eq!(second.sent(), (1, &*chained("", "a")));
+        assert_ne!(second.idempotency_key(), first_key);
+        assert_eq!(second.sent_count(), 1);
+        assert_eq!(second.sent_hash(), hash_of_a);
+    }
+
+    #[test]
+    fn released_journal_keeps_its_bytes_and_its_idempotency_key() {
+        let json = concat!(
+            r#"{"id":"ab","reinstalled":7,"activation":"9 2026-01-02T03:04:05Z","done":2,"hash":"cd","#,
+            r#""refusals":1,"pending":["ef",{"secs_since_epoch":5,"nanos_since_epoch":6}],"finished":null}"#,
+        );
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, json).unwrap();
+        let journal = Journal::open(file.path().to_owned()).unwrap();
+        assert_eq!(journal.idempotency_key(), digest("ab 2 1"));
+        assert_eq!(journal.sent_hash(), "ef");
+        journal.save().unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), format!("{json:512}"));
     }
 }

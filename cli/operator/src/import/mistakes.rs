@@ -1,54 +1,40 @@
-//! Compares the commands of an import with the module's schema, before any of them is sent.
+//! Finds two common mistakes in the commands of an import, before any of them is sent:
+//!
+//! - The file has a JSON array of commands, instead of one command on each line.
+//! - A time is a number in a unit other than microseconds (`time_units.rs`).
 
-use std::ops::Range;
-
-use quorate_admin_api::rfc3339;
 use quorate_schema::{Definition, Schema};
 
+use super::ImportOptions;
 use super::file::{CommandFile, CommandLine};
-use crate::error::{CliError, Result};
+use crate::{CliError, Result, SuspectTime};
 
-/// The years 1973 to 2099 in seconds. As microseconds, these seconds and milliseconds are all before March 1970.
-const USUAL_SECONDS: Range<u64> = 100_000_000..4_102_444_800;
-const UNITS: [(&str, u64); 2] = [("seconds", 1), ("milliseconds", 1000)];
-
-/// Fails for an array of commands, and unless `allows_1970`, for a time in another unit than microseconds.
-/// Leaves out the lines before `from`.
-pub(super) fn check(
-    file: &CommandFile,
-    schema: &Schema,
-    allows_1970: bool,
-    from: Option<usize>,
-) -> Result<()> {
-    let has_names = !schema.commands().is_empty();
-    let checks_times = !allows_1970 && schema.types.values().any(Definition::is_timestamp);
-    let commands = file.commands().take(if checks_times { usize::MAX } else { 1 });
-    for command in commands {
-        let CommandLine { number: line, json } = command?;
-        if has_names && json.get().starts_with('[') {
-            return Err(file.array(line));
+pub(super) fn check(file: &CommandFile, schema: &Schema, options: &ImportOptions) -> Result<()> {
+    // A command without a name can have any type, and so may really be an array.
+    let refuses_arrays = !schema.commands().is_empty();
+    let checks_times = !options.allows_1970 && schema.types.values().any(Definition::is_timestamp);
+    for line in file.commands() {
+        let line = line?;
+        if refuses_arrays && line.json.get().starts_with('[') {
+            return Err(file.array_error(line.number));
         }
-        let value = serde_json::from_str(json.get()).unwrap_or_default();
-        let is_suspect = |number| checks_times && Some(line) >= from && unit_of(number).is_some();
-        if let Some((path, number)) = schema.find_timestamp(&schema.command, &value, &is_suspect)
-            && let Some((unit, per_second)) = unit_of(number)
-        {
-            let meant = rfc3339(number * (1_000_000 / per_second));
-            let text = format!(
-                "line {line} of {}: the time {number} in `{path}` looks like {unit}, but JSON has microseconds \
-                 since 1970, so it would be {}",
-                file.name,
-                rfc3339(number),
-            );
-            return Err(CliError::input(text).hint(format!(
-                "nothing was sent; write \"{meant}\". If 1970 is right, add --allow-1970 to `quorate call`"
-            )));
+        if !checks_times {
+            // The first command is enough to recognise a file with an array.
+            break;
+        }
+        let is_sent = options.from_line.is_none_or(|first| line.number >= first);
+        if is_sent {
+            check_times(file, &line, schema)?;
         }
     }
     Ok(())
 }
 
-/// Returns the name of the unit in which `number` is a usual time, and how many of them a second has.
-fn unit_of(number: u64) -> Option<(&'static str, u64)> {
-    UNITS.into_iter().find(|(_, per_second)| USUAL_SECONDS.contains(&(number / per_second)))
+fn check_times(file: &CommandFile, line: &CommandLine, schema: &Schema) -> Result<()> {
+    let Some(time) = SuspectTime::find(schema, line.json.get()) else { return Ok(()) };
+    let text = format!("{}: {time}", file.location(line.number));
+    Err(CliError::input(text).hint(format!(
+        "nothing was sent; write \"{}\". If the number is right, add --allow-1970 to `quorate call`",
+        time.meant()
+    )))
 }

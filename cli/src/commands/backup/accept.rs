@@ -16,17 +16,15 @@ Examples:
   quorate backup accept --from s3://backups/orders";
 
 pub(crate) async fn run(args: &ArchiveArgs, options: &GlobalArgs) -> Result {
-    let store = args.store(options).await?;
+    let store = args.source(options)?.open().await?;
     let reader = args.reader(&*store).await?;
-    let new = reader.losses().into_iter().filter(|loss| !loss.is_accepted);
-    let new: Vec<_> = new.map(|loss| loss.to_string()).collect();
-    if !new.is_empty() {
-        confirm(&format!("this stops the alarms although {}", new.join(", and ")), options)?;
+    let losses = reader.losses();
+    let new_gaps: Vec<String> =
+        losses.iter().filter(|loss| !loss.is_accepted).map(ToString::to_string).collect();
+    if !new_gaps.is_empty() {
+        confirm(&format!("this stops the alarms although {}", new_gaps.join(", and ")), options)?;
         reader.accept_losses().await?;
     }
-    print_result(
-        &json!({ "accepted": new.len() }),
-        |_| format!("gaps accepted: {}", new.len()),
-        options,
-    )
+    let count = new_gaps.len();
+    print_result(&json!({ "accepted": count }), |_| format!("gaps accepted: {count}"), options)
 }

@@ -1,19 +1,19 @@
-//! `quorate backup compare`: runs archived commands with a new module.
+//! `quorate backup compare`: runs archived commands with a new module, and shows each answer that would differ.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::time::Moment;
+use quorate_operator::Progress as _;
 use serde::Serialize;
 use serde_json::json;
 
 use super::location::ArchiveArgs;
-use super::replay::{
-    OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time, warn_of_damage,
-};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use super::moment::parse_time;
+use super::replay::{ThisHost, warn_of_damage};
+use super::search::{OriginOutput, cell, check_no_gap, describe_searched};
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
 use crate::payload::read_module_argument;
@@ -47,18 +47,21 @@ pub(crate) struct BackupCompareArgs {
 struct DifferenceOutput {
     #[serde(flatten)]
     origin: OriginOutput,
+    /// The answer that the client got.
     was: String,
+    /// The answer of the new module.
     would: String,
 }
 
 pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Result {
+    let source = args.archive.source(options)?;
     let code = read_module(&args.module)?;
     let argument = read_module_argument(args.argument.as_deref())?;
-    let store = args.archive.store(options).await?;
+    let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
     let archive = reader.current()?;
     let host = ThisHost::new(options)?;
-    let show = |Difference { origin, was, would }| {
+    let print_difference = |Difference { origin, was, would }| {
         let difference = DifferenceOutput { origin: origin.into(), was, would };
         host.progress.suspend(|| match options.output {
             Format::Json => print_json(&difference),
@@ -66,16 +69,18 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
         })
     };
     let candidate = Candidate { code: &code, argument: &argument };
-    let summary = compare(&archive, &host, candidate, *args.since.start(), show).await?;
+    let summary =
+        compare(&archive, &host, candidate, *args.since.start(), print_difference).await?;
     host.progress.end();
     warn_of_damage(&archive);
+
     let Summary { searched, compared, differing, extended, skipped } = &summary;
     let numbers = json!({
         "compared": compared, "differing": differing, "extended": extended, "skipped": skipped,
     });
     print_result(&numbers, |_| summary_text(&summary), options)?;
     if *differing > 0 {
-        let text = "the new module gives other answers to clients";
+        let text = "the new module gives different answers to clients";
         return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text)
             .hint("the first difference may be the cause of later ones"));
     }
@@ -91,13 +96,14 @@ impl DifferenceOutput {
     fn text(&self) -> String {
         let shown =
             |answer: &str| if answer.is_empty() { "(empty)".to_owned() } else { cell(answer) };
-        let (was, would) = (shown(&self.was), shown(&self.would));
+        let was = shown(&self.was);
+        let would = shown(&self.would);
         format!("{}\n  was    {was}\n  would  {would}", self.origin.row())
     }
 }
 
 fn summary_text(Summary { searched, compared, differing, extended, skipped }: &Summary) -> String {
-    let entries = describe(searched);
+    let entries = describe_searched(searched);
     let mut text = format!("{differing} of {compared} answers differ, in {entries}");
     if *extended > 0 {
         text += &format!("\n{extended} answers only have new fields");

@@ -5,17 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_backup::time::{Moment, show};
 use quorate_backup::{Error, Export, Point, Replay};
+use quorate_operator::Progress;
+use quorate_operator::snapshot::{FinishError, SnapshotWriter as _};
 use serde::Serialize;
 
-use super::location::ArchiveArgs;
-use super::replay::{ThisHost, parse_time, warn_of_damage};
-use crate::client::any_node::NodeError;
-use crate::commands::snapshot::Target;
+use super::location::{ArchiveArgs, ArchiveSource};
+use super::moment::parse_time;
+use super::replay::{ThisHost, warn_of_damage};
 use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
-use crate::options::{Format, GlobalArgs};
-use crate::terminal::output::print_result;
-use crate::terminal::progress::Progress;
+use crate::options::GlobalArgs;
+use crate::snapshot_file::target::Target;
 
 pub(crate) const HELP: &str = "\
 Replays the log from the last snapshot before the entry, and compares the hash of the data with the
@@ -42,7 +41,7 @@ pub(crate) struct BackupExtractArgs {
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
     #[command(flatten)]
-    archive: ArchiveArgs,
+    pub(super) archive: ArchiveArgs,
     /// The state at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", group = "point", value_parser = parse_time)]
     at: Option<Moment>,
@@ -54,11 +53,29 @@ pub(super) struct StateArgs {
     entry: Option<u64>,
 }
 
-/// Ignores the number of an operation after the index: all operations of an entry take effect together.
+impl StateArgs {
+    /// The parser allows at most one of the three flags.
+    fn point(&self) -> Point {
+        if let Some(moment) = &self.at {
+            Point::Time(moment.clone())
+        } else if let Some(index) = self.before {
+            Point::Entry(index - 1)
+        } else if let Some(index) = self.entry {
+            Point::Entry(index)
+        } else {
+            Point::Newest
+        }
+    }
+}
+
+/// Reads `INDEX` or `INDEX:OPERATION`. The operation is ignored, because all operations of an entry take effect
+/// together.
 fn parse_entry(text: &str) -> Result<u64, &'static str> {
     let (index, operation) = text.split_once(':').unwrap_or((text, "0"));
-    let index = index.parse().ok().filter(|index| *index > 0 && operation.parse::<u32>().is_ok());
-    index.ok_or("expected the index of a log entry, such as 1207 or 1207:3")
+    match (index.parse::<u64>(), operation.parse::<u32>()) {
+        (Ok(index), Ok(_)) if index > 0 => Ok(index),
+        _ => Err("expected the index of a log entry, such as 1207 or 1207:3"),
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -72,6 +89,7 @@ pub(super) struct ExtractOutput {
     /// Name and version of the active module.
     module: Option<String>,
     hash: String,
+    /// True if the archive had a hash from the cluster to compare with.
     pub(super) hash_checked: bool,
     /// The entry that began a migration which is not complete in the snapshot.
     migration_began: Option<String>,
@@ -79,28 +97,24 @@ pub(super) struct ExtractOutput {
 }
 
 pub(crate) async fn run(args: &BackupExtractArgs, options: &GlobalArgs) -> Result {
+    let source = args.state.archive.source(options)?;
     let target = Target::open(&args.file, options)?;
-    let output = extract(&args.state, &args.file, &target, options).await?;
-    match (target.is_stream(), options.output) {
-        (false, _) => return print_result(&output, ExtractOutput::text, options),
-        (true, Format::Text) => eprintln!("{}", output.text()),
-        (true, Format::Json) => eprintln!("{}", serde_json::json!(output)),
-    }
-    Ok(Exit::OK)
+    let output = extract(&args.state, &source, &args.file, &target, options).await?;
+    target.print_result(&output, ExtractOutput::text, options)
 }
 
-/// Writes a state to `target`, which is open at `file`.
+/// Replays the archive up to the selected state, and writes that state to `target`. `file` names the target in the
+/// output.
 pub(super) async fn extract(
     args: &StateArgs,
+    source: &ArchiveSource,
     file: &Path,
     target: &Target,
     options: &GlobalArgs,
 ) -> Result<ExtractOutput> {
-    let store = args.archive.store(options).await?;
+    let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
-    let entry = args.before.map(|index| index - 1).or(args.entry).map(Point::Entry);
-    let point = args.at.clone().map(Point::Time).or(entry).unwrap_or(Point::Newest);
-    let (archive, index) = reader.find(&point).await.map_err(|error| match error {
+    let (archive, index) = reader.find(&args.point()).await.map_err(|error| match error {
         Error::Incomplete(_) if args.at.is_some() => {
             CliError::from(error).hint("for the newest state, leave out --at")
         }
@@ -114,11 +128,7 @@ pub(super) async fn extract(
     }
     let host = ThisHost::new(options)?;
     let export = Replay::up_to(&archive, &host, index).await?.export().await?;
-    let bytes = write(&export, target, &host.progress).await.map_err(|error| match error {
-        NodeError::Final(error) => error,
-        NodeError::Refused(error) => error.into(),
-        NodeError::TryNext(why) => CliError::host(why),
-    })?;
+    let bytes = write(&export, target, &host.progress).await?;
     host.progress.end();
     warn_of_damage(&archive);
     Ok(ExtractOutput {
@@ -136,19 +146,18 @@ pub(super) async fn extract(
 }
 
 /// Returns the length of the file.
-async fn write(
-    export: &Export<'_>,
-    target: &Target,
-    progress: &Progress,
-) -> Result<u64, NodeError> {
+async fn write(export: &Export<'_>, target: &Target, progress: &dyn Progress) -> Result<u64> {
     let mut writer = target.writer()?;
     progress.begin(export.chunks(), "saving the snapshot");
     for number in 0..export.chunks() {
-        let chunk = export.chunk(number).await.map_err(|error| NodeError::Final(error.into()))?;
-        writer.write(chunk).await?;
+        writer.write(export.chunk(number).await?).await?;
         progress.set_position(number + 1);
     }
-    Ok(writer.finish().await?.1)
+    match writer.finish().await {
+        Ok(written) => Ok(written.bytes),
+        Err(FinishError::Invalid(why)) => Err(CliError::host(why)),
+        Err(FinishError::Destination(error)) => Err(error),
+    }
 }
 
 impl ExtractOutput {
@@ -158,6 +167,7 @@ impl ExtractOutput {
         format!("{file}: entry {index} of {time}, module {module}\n{}", self.remarks())
     }
 
+    /// Says whether the state was checked, and warns of an unfinished migration.
     pub(super) fn remarks(&self) -> String {
         let mut text = String::from(if self.hash_checked {
             "The hash of the data equals the cluster's."

@@ -1,19 +1,21 @@
 //! `quorate backup history`: shows the operations that changed a key.
+//!
+//! The log has commands, not their effects. So this replays the log, and watches the key.
 
 use clap::Args;
 use quorate_admin_api::Entry;
 use quorate_admin_api::data::stored_keys;
-use quorate_backup::Archive;
 use quorate_backup::history::{Change, history};
 use quorate_backup::time::Moment;
+use quorate_backup::{Archive, Reader};
+use quorate_operator::Progress as _;
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
-use super::replay::{
-    OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time, warn_of_damage,
-};
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use super::moment::parse_time;
+use super::replay::{ThisHost, warn_of_damage};
+use super::search::{OriginOutput, cell, check_no_gap, describe_searched};
+use crate::error::{CliError, Exit, Result};
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::output::{print, print_json};
 
@@ -49,42 +51,64 @@ struct ChangeOutput {
 }
 
 pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Result {
-    let keys = stored_keys(&args.collection, args.key.as_deref().unwrap_or_default());
-    let keys = keys.map_err(CliError::input)?;
-    let store = args.archive.store(options).await?;
+    let source = args.archive.source(options)?;
+    let key = args.key.as_deref().unwrap_or_default();
+    // A written key can stand for several stored ones: `42` may be a number or a string.
+    let keys = stored_keys(&args.collection, key).map_err(CliError::input)?;
+    let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
-    let (current, since_us) = (reader.current()?, *args.since.start());
-    let mut archives: Vec<_> =
-        reader.timelines().into_iter().map(|it| reader.archive(it)).collect();
-    archives.retain(|archive| {
-        let reaches = archive.catalog.spans().last().is_some_and(|span| span.to_us >= since_us);
-        reaches || archive.timeline == current.timeline
-    });
-    let mut result = Ok(Exit::OK);
+    let since_us = *args.since.start();
+    let archives = timelines_since(&reader, since_us)?;
+
+    let mut first_refusal = None;
     for archive in &archives {
         if archives.len() > 1 && options.output == Format::Text {
             eprintln!("timeline {}:", archive.timeline);
         }
         match search(archive, &keys, since_us, options).await {
+            Ok(_) => {}
             // A gap in one timeline must not hide the changes in the next.
-            Err(error) if error.exit() == Exit::REFUSED => result = result.and(Err(error)),
-            searched => _ = searched?,
+            Err(error) if error.exit() == Exit::REFUSED => {
+                first_refusal.get_or_insert(error);
+            }
+            Err(error) => return Err(error),
         }
     }
-    result
+    match first_refusal {
+        Some(error) => Err(error),
+        None => Ok(Exit::OK),
+    }
 }
 
+/// Returns the current timeline, and the older ones that have entries from `since_us` on.
+fn timelines_since<'a>(reader: &'a Reader<'_>, since_us: u64) -> Result<Vec<Archive<'a>>> {
+    let current = reader.current()?.timeline;
+    let mut archives = Vec::new();
+    for timeline in reader.timelines() {
+        let archive = reader.archive(timeline);
+        let is_recent = archive.catalog.spans().last().is_some_and(|span| span.to_us >= since_us);
+        if is_recent || timeline == current {
+            archives.push(archive);
+        }
+    }
+    Ok(archives)
+}
+
+/// Replays one timeline, and prints each change of one of the `keys`.
 async fn search(
     archive: &Archive<'_>,
     keys: &[Vec<u8>],
     since_us: u64,
     options: &GlobalArgs,
 ) -> Result {
-    let (host, mut count) = (ThisHost::new(options)?, 0_u64);
-    let show = |Change { origin, key, value }| {
-        let value = value.map(|value| Entry::new(&key, &value));
-        let change =
-            ChangeOutput { origin: origin.into(), timeline: archive.timeline.to_string(), value };
+    let host = ThisHost::new(options)?;
+    let mut count = 0_u64;
+    let print_change = |Change { origin, key, value }| {
+        let change = ChangeOutput {
+            origin: origin.into(),
+            timeline: archive.timeline.to_string(),
+            value: value.map(|value| Entry::new(&key, &value)),
+        };
         count += 1;
         host.progress.suspend(|| match options.output {
             Format::Json => print_json(&change),
@@ -94,13 +118,13 @@ async fn search(
             Format::Text => print(&change.row()),
         })
     };
-    let searched = history(archive, &host, keys, since_us, show).await?;
+    let searched = history(archive, &host, keys, since_us, print_change).await?;
     host.progress.end();
     warn_of_damage(archive);
     if options.output == Format::Text {
         let advice =
             if count == 0 { "; check the key with `quorate data list`, and --since" } else { "" };
-        eprintln!("changes in {}: {count}{advice}", describe(&searched));
+        eprintln!("changes in {}: {count}{advice}", describe_searched(&searched));
     }
     check_no_gap(&searched)
 }
@@ -110,6 +134,7 @@ impl ChangeOutput {
         const DELETED: &str = "(deleted)";
         let value = match self.value.as_ref().map(|value| cell(&value.value_text())) {
             None => DELETED.to_owned(),
+            // Quotes tell this value from a deletion.
             Some(value) if value == DELETED => format!("{value:?}"),
             Some(value) => value,
         };

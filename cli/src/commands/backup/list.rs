@@ -1,10 +1,13 @@
 //! `quorate backup list`: shows what an archive can restore.
+//!
+//! An archive has one or more *timelines*, each of which is one history of the data. A *span* is a part of a timeline
+//! in which every state can be restored. A *gap* is a range of entries that should be there, and is not.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use quorate_backup::TimelineId;
 use quorate_backup::time::{show, show_duration};
+use quorate_backup::{Reader, TimelineId};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
@@ -35,7 +38,7 @@ struct ListOutput {
 #[serde(rename_all = "kebab-case")]
 struct SpanOutput {
     #[serde(flatten)]
-    entries: Entries,
+    entries: EntryRange,
     from: String,
     to: String,
     /// No command is missing up to this time. It is later than `to` if the cluster was idle.
@@ -47,13 +50,13 @@ struct SpanOutput {
 #[derive(Debug, Serialize)]
 struct GapOutput {
     #[serde(flatten)]
-    entries: Entries,
+    entries: EntryRange,
     accepted: bool,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Entries {
+struct EntryRange {
     cluster_id: String,
     timeline: String,
     first_index: String,
@@ -61,69 +64,91 @@ struct Entries {
 }
 
 pub(crate) async fn run(args: &ArchiveArgs, options: &GlobalArgs) -> Result {
-    let store = args.store(options).await?;
+    let store = args.source(options)?.open().await?;
     let reader = args.reader(&*store).await?;
-    let entries = |timeline: TimelineId, first: u64, last: u64| Entries {
-        cluster_id: timeline.cluster.to_string(),
-        timeline: timeline.to_string(),
-        first_index: first.to_string(),
-        last_index: last.to_string(),
-    };
-    let mut output = ListOutput::default();
-    for timeline in reader.timelines() {
-        let archive = reader.archive(timeline);
-        let spans = archive.catalog.spans();
-        output.incomplete.extend(spans.is_empty().then(|| timeline.cluster.to_string()));
-        output.spans.extend(spans.iter().map(|span| SpanOutput {
-            entries: entries(timeline, span.first, span.last),
-            from: show(span.from_us),
-            to: show(span.to_us),
-            complete_until: show(archive.complete_until(span)),
-            snapshots: span.snapshots,
-            bytes: span.bytes,
-        }));
-        output.keep_seconds = archive.keep().map(|keep| keep.as_secs());
-    }
-    output.incomplete.retain(|it| output.spans.iter().all(|span| span.entries.cluster_id != *it));
-    output.gaps.extend(reader.losses().iter().map(|loss| GapOutput {
-        entries: entries(loss.timeline, loss.first, loss.last),
-        accepted: loss.is_accepted,
-    }));
-    print_result(&output, ListOutput::text, options)
+    print_result(&ListOutput::new(&reader), ListOutput::text, options)
 }
 
 impl ListOutput {
+    fn new(reader: &Reader<'_>) -> Self {
+        let mut output = Self::default();
+        for timeline in reader.timelines() {
+            let archive = reader.archive(timeline);
+            let spans = archive.catalog.spans();
+            if spans.is_empty() {
+                output.incomplete.push(timeline.cluster.to_string());
+            }
+            output.spans.extend(spans.iter().map(|span| SpanOutput {
+                entries: EntryRange::new(timeline, span.first, span.last),
+                from: show(span.from_us),
+                to: show(span.to_us),
+                complete_until: show(archive.complete_until(span)),
+                snapshots: span.snapshots,
+                bytes: span.bytes,
+            }));
+            // The newest timeline comes last, so its value remains.
+            output.keep_seconds = archive.keep().map(|keep| keep.as_secs());
+        }
+        // A cluster is not incomplete if another of its timelines has a span.
+        output.incomplete.retain(|cluster_id| {
+            output.spans.iter().all(|span| span.entries.cluster_id != *cluster_id)
+        });
+        for loss in reader.losses() {
+            let entries = EntryRange::new(loss.timeline, loss.first, loss.last);
+            output.gaps.push(GapOutput { entries, accepted: loss.is_accepted });
+        }
+        output
+    }
+
     fn text(&self) -> String {
-        let rows =
-            self.spans.iter().map(|SpanOutput { entries, from, to, snapshots, bytes, .. }| {
-                vec![
-                    entries.timeline.clone(),
-                    from.clone(),
-                    to.clone(),
-                    format!("{}..{}", entries.first_index, entries.last_index),
-                    snapshots.to_string(),
-                    ByteSize(*bytes).to_string(),
-                ]
-            });
-        let mut text =
-            format_table(&["TIMELINE", "FROM", "TO", "ENTRIES", "SNAPSHOTS", "SIZE"], rows);
-        if let Some(span) = self.spans.last().filter(|span| span.complete_until != span.to) {
-            text += &format!("\nno later entry until {}", span.complete_until);
+        let header = ["TIMELINE", "FROM", "TO", "ENTRIES", "SNAPSHOTS", "SIZE"];
+        let mut lines = vec![format_table(&header, self.spans.iter().map(SpanOutput::row))];
+        if let Some(newest) = self.spans.last()
+            && newest.complete_until != newest.to
+        {
+            lines.push(format!("no later entry until {}", newest.complete_until));
         }
         if let Some(keep) = self.keep_seconds {
-            text += &format!("\nretention: {}", show_duration(Duration::from_secs(keep)));
+            lines.push(format!("retention: {}", show_duration(Duration::from_secs(keep))));
         }
-        for GapOutput { entries: Entries { timeline, first_index, last_index, .. }, accepted } in
-            &self.gaps
-        {
+        for GapOutput { entries, accepted } in &self.gaps {
+            let timeline = &entries.timeline;
             let remark = if *accepted { " (accepted)" } else { "" };
-            text +=
-                &format!("\ngap: timeline {timeline}, entries {first_index}..{last_index}{remark}");
+            lines.push(format!("gap: timeline {timeline}, entries {}{remark}", entries.indexes()));
         }
         for cluster in &self.incomplete {
-            text +=
-                &format!("\ncluster {cluster:.8} has no complete snapshot, and cannot be restored");
+            lines.push(format!(
+                "cluster {cluster:.8} has no complete snapshot, and cannot be restored"
+            ));
         }
-        text
+        lines.join("\n")
+    }
+}
+
+impl SpanOutput {
+    fn row(&self) -> Vec<String> {
+        vec![
+            self.entries.timeline.clone(),
+            self.from.clone(),
+            self.to.clone(),
+            self.entries.indexes(),
+            self.snapshots.to_string(),
+            ByteSize(self.bytes).to_string(),
+        ]
+    }
+}
+
+impl EntryRange {
+    fn new(timeline: TimelineId, first: u64, last: u64) -> Self {
+        Self {
+            cluster_id: timeline.cluster.to_string(),
+            timeline: timeline.to_string(),
+            first_index: first.to_string(),
+            last_index: last.to_string(),
+        }
+    }
+
+    fn indexes(&self) -> String {
+        format!("{}..{}", self.first_index, self.last_index)
     }
 }

@@ -1,20 +1,20 @@
-//! Finds the archive that a command works on.
+//! Finds and opens the archive that a command works on.
+//!
+//! The user names an archive by its *location*: a directory, or `s3://BUCKET/PREFIX`. Without a location, the command
+//! asks the cluster, because `quorate dev` keeps an archive by itself.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use quorate_backup::{Directory, Keys, Reader, S3Bucket, Store};
-use tokio::time::{Instant, sleep};
+use quorate_operator::Cluster;
+use quorate_operator::backup::cannot_open;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::topology::discover;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::input::read_text;
 
-const POLL_PAUSE: Duration = Duration::from_millis(50);
+const S3_SCHEME: &str = "s3://";
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
@@ -31,36 +31,60 @@ pub(crate) struct ArchiveArgs {
 }
 
 impl ArchiveArgs {
+    /// Returns the value of `--from`. An empty value counts as unset.
     pub(super) fn location(&self) -> Option<&str> {
         self.from.as_deref().filter(|from| !from.is_empty())
     }
 
-    pub(super) async fn store(&self, options: &GlobalArgs) -> Result<Box<dyn Store>> {
+    /// Decides where the archive is, and opens nothing yet. Only a command without a location needs a cluster.
+    pub(super) fn source(&self, options: &GlobalArgs) -> Result<ArchiveSource> {
         match self.location() {
-            Some(location) => open(location, Directory::open),
-            None => Ok(Box::new(of_development_cluster(options).await?)),
+            Some(location) => Ok(ArchiveSource::Location(location.to_owned())),
+            None => Ok(ArchiveSource::Development(options.cluster()?)),
         }
     }
 
     /// Lists the timelines that `--cluster` selects. There is at least one.
     pub(super) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
-        let keys = self.key_file.as_deref().filter(|file| !file.is_empty()).map(|file| {
-            if file.starts_with("AGE-SECRET-KEY-") {
-                return Err(CliError::input("--key needs the name of a file, and not the key"));
-            }
-            let keys = Keys::parse(&read_text(Path::new(file), KEY_FILE_BYTES_MAX)?);
-            keys.map_err(|cause| {
-                CliError::input(format!("{file} is not a private key of age-keygen: {cause}"))
-            })
-        });
-        let (keys, selector) = (keys.transpose()?, self.cluster.as_deref().unwrap_or_default());
-        let reader = Reader::open(store, keys.unwrap_or_default(), selector).await?;
+        let selector = self.cluster.as_deref().unwrap_or_default();
+        let reader = Reader::open(store, self.private_keys()?, selector).await?;
         if reader.timelines().is_empty() {
             let text = format!("{} has no backup", self.location().unwrap_or("the archive"));
             return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
-                .hint("--from must name the same place as --to of `quorate backup run`"));
+                .hint("--from must name the same archive as --to of `quorate backup run`"));
         }
         Ok(reader)
+    }
+
+    /// Reads the file of `--key`. Without it, there are no keys.
+    fn private_keys(&self) -> Result<Keys> {
+        let file = match self.key_file.as_deref() {
+            None | Some("") => return Ok(Keys::default()),
+            Some(file) => file,
+        };
+        // The other errors would print the key as the name of the file.
+        if file.starts_with("AGE-SECRET-KEY-") {
+            return Err(CliError::input("--key needs the name of a file, and not the key"));
+        }
+        let text = read_text(Path::new(file), KEY_FILE_BYTES_MAX)?;
+        Keys::parse(&text).map_err(|cause| {
+            CliError::input(format!("{file} is not a private key of age-keygen: {cause}"))
+        })
+    }
+}
+
+pub(super) enum ArchiveSource {
+    Location(String),
+    /// The archive that `quorate dev` keeps of this cluster.
+    Development(Cluster),
+}
+
+impl ArchiveSource {
+    pub(super) async fn open(&self) -> Result<Box<dyn Store>> {
+        match self {
+            Self::Location(location) => open(location, Directory::open),
+            Self::Development(cluster) => Ok(Box::new(cluster.development_archive().await?)),
+        }
     }
 }
 
@@ -70,66 +94,36 @@ pub(crate) fn open(
     open_directory: fn(&Path) -> std::io::Result<Directory>,
 ) -> Result<Box<dyn Store>> {
     let invalid = |why: &str| CliError::input(format!("cannot use {location:?}: {why}"));
-    if let Some(bucket) = location.strip_prefix("s3://") {
-        return Ok(Box::new(S3Bucket::from_environment(bucket).map_err(|why| invalid(&why))?));
+    if let Some(bucket) = location.strip_prefix(S3_SCHEME) {
+        let bucket = S3Bucket::from_environment(bucket).map_err(|why| invalid(&why))?;
+        return Ok(Box::new(bucket));
     }
     if location.is_empty() || location.contains(":/") {
         return Err(invalid("an archive is a directory, or s3://BUCKET/PREFIX"));
     }
-    let path = path_of(location).ok_or_else(|| invalid("write the home directory in full"))?;
-    Ok(Box::new(open_directory(&path).map_err(|error| unreachable(location, &error))?))
+    let path = expand_home(location).ok_or_else(|| invalid("write the home directory in full"))?;
+    let directory = open_directory(&path).map_err(|error| cannot_open(location, &error))?;
+    Ok(Box::new(directory))
 }
 
-/// Returns one spelling for all that name the same archive.
+/// Returns the same string for all spellings of a location. Nodes group the reports of the backup by it.
 pub(super) fn full_name(location: &str) -> String {
-    let directory = path_of(location).filter(|_| !location.starts_with("s3://"));
-    let directory =
-        directory.and_then(|it| it.canonicalize().or_else(|_| std::path::absolute(it)).ok());
-    directory
-        .map_or_else(|| location.trim_end_matches('/').to_owned(), |it| it.display().to_string())
-}
-
-/// Expands `~`, which a shell leaves in quotes, after `--to=`, and in a file of variables.
-fn path_of(location: &str) -> Option<PathBuf> {
-    match Path::new(location).strip_prefix("~") {
-        Ok(rest) => Some(std::env::home_dir().filter(|home| home.is_absolute())?.join(rest)),
-        Err(_) => (!location.starts_with('~')).then(|| location.into()),
+    if !location.starts_with(S3_SCHEME)
+        && let Some(path) = expand_home(location)
+        && let Ok(absolute) = path.canonicalize().or_else(|_| std::path::absolute(&path))
+    {
+        return absolute.display().to_string();
     }
+    location.trim_end_matches('/').to_owned()
 }
 
-fn unreachable(location: &str, error: &std::io::Error) -> CliError {
-    let text = format!("cannot open {location}: {error}");
-    CliError::new(Exit::REFUSED, Slug::ArchiveUnreachable, text)
-}
-
-/// Asks `quorate dev` for its archive, and waits until this has all commands that were answered so far.
-async fn of_development_cluster(options: &GlobalArgs) -> Result<Directory> {
-    let no_archive = |why: &str| {
-        CliError::input(format!("which archive? {why}"))
-            .hint("name it with --from or QUORATE_ARCHIVE; only `quorate dev` keeps one by itself")
-    };
-    let deadline = Instant::now() + options.timeout;
-    let found = discover(options, deadline).await.map_err(|error| no_archive(&error.message()))?;
-    let (members, leader) = (found.topology.members, found.topology.leader);
-    let member = members.iter().max_by_key(|member| Some(member.node) == leader);
-    let admin = AdminClient::new(&member.ok_or_else(|| no_archive(""))?.admin, deadline);
-    let info = admin.archive().await.map_err(|error| no_archive(&error.to_string()))?;
-    let path = info.directory.ok_or_else(|| no_archive("The cluster has none of its own"))?;
-    let applied =
-        admin.status().await.map_err(|error| no_archive(&error.to_string()))?.applied_index;
-    let directory = Directory::open(&PathBuf::from(&path));
-    let directory = directory.map_err(|error| unreachable(&path, &error))?;
-    loop {
-        let reader = Reader::open(&directory, Keys::default(), "").await?;
-        let newest = reader.current().and_then(|current| current.newest());
-        if newest.is_ok_and(|span| span.last >= applied) {
-            return Ok(directory);
-        }
-        if Instant::now() >= deadline {
-            let text = format!("{path} does not have entry {applied} yet");
-            return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
-                .hint("`quorate dev` logs the reason; --from uses the archive as it is"));
-        }
-        sleep(POLL_PAUSE).await;
+/// Expands a leading `~`, which a shell does not do in quotes, after `--to=`, or in a file of variables. Returns `None`
+/// for `~NAME`, and if the home directory is unknown.
+fn expand_home(location: &str) -> Option<PathBuf> {
+    if !location.starts_with('~') {
+        return Some(location.into());
     }
+    let rest = Path::new(location).strip_prefix("~").ok()?;
+    let home = std::env::home_dir().filter(|home| home.is_absolute())?;
+    Some(home.join(rest))
 }

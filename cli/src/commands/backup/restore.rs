@@ -1,15 +1,17 @@
-//! `quorate backup restore`: begins a new cluster with a state from an archive.
+//! `quorate backup restore`: starts a new cluster with a state from an archive.
+//!
+//! This is `quorate backup extract` to a temporary file, followed by `quorate snapshot restore`.
 
 use clap::Args;
 use serde::Serialize;
 
 use super::extract::{StateArgs, extract};
 use super::replay::temporary_directory;
-use crate::commands::snapshot::Target;
 use crate::commands::snapshot::restore::{Restore, RestoreOutput, RestoredAccessArgs};
 use crate::error::Result;
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::options::GlobalArgs;
+use crate::snapshot_file::target::Target;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
@@ -44,12 +46,18 @@ struct Output<'a> {
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
-    let restore =
-        Restore::begin(read_config(&args.source, None)?.config, "the backup".to_owned()).await?;
+    let archive = args.state.archive.source(options)?;
+    // Begin before the long replay, so that an unsuitable data directory fails early.
+    let config = read_config(&args.source, None)?.config;
+    let restore = Restore::begin(config, "the backup".to_owned()).await?;
+
     let directory = temporary_directory()?;
     let file = directory.path().join("snapshot");
-    let state = extract(&args.state, &file, &Target::open(&file, options)?, options).await?;
+    let target = Target::open(&file, options)?;
+    let state = extract(&args.state, &archive, &file, &target, options).await?;
     let restored = restore.finish(&file, args.access, options).await?;
+
+    let text = format!("{}\n{}", state.remarks(), restored.text());
     let output = Output { restored, timeline: &state.timeline, hash_checked: state.hash_checked };
-    print_result(&output, |it| format!("{}\n{}", state.remarks(), it.restored.text()), options)
+    print_result(&output, |_| text, options)
 }

@@ -1,4 +1,7 @@
 //! `quorate backup verify`: proves that an archive can be restored.
+//!
+//! If the user names both an archive and a cluster, the result is also reported to the nodes, even after a failure.
+//! `quorate cluster status` then shows it.
 
 use std::time::Duration;
 
@@ -7,13 +10,13 @@ use humantime_serde::re::humantime::parse_duration;
 use quorate_admin_api::BackupReportKind;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
+use quorate_operator::backup::{Finding, Restorable};
 use serde::Serialize;
 
-use super::location::ArchiveArgs;
-use super::replay::{ThisHost, now_us};
-use super::report::{self, Finding};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use super::location::{ArchiveArgs, ArchiveSource, full_name};
+use super::moment::now_us;
+use super::replay::ThisHost;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -60,72 +63,118 @@ struct VerifyOutput {
     gaps: usize,
     /// Time for which the archive may lack commands.
     age_seconds: u64,
-    /// The warning that a newer timeline exists.
-    #[serde(skip)]
-    unchecked: Option<String>,
+}
+
+/// A verification that has succeeded.
+struct Verification {
+    verified: Verified,
+    /// The number of accepted gaps.
+    gaps: usize,
+    /// Time for which the archive may lack commands.
+    age: Duration,
+    /// A warning if a newer timeline has replaced the verified one.
+    replaced: Option<String>,
 }
 
 pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result {
-    let result = verify(args, options).await;
-    if let Some(location) =
-        args.archive.location().filter(|_| options.endpoints_given || options.via.is_some())
-    {
-        let restorable =
-            result.as_ref().ok().map(|(it, _)| (it.timeline, it.from_us, it.complete_us));
-        // An old timeline may have the id of the present cluster.
-        let problem =
-            result.as_ref().map_or_else(|it| Some(it.message()), |it| it.1.unchecked.clone());
-        let left_out = [(!args.all, "older snapshots"), (args.no_replay, "a replay")];
-        let left_out = left_out.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect();
-        let finding = Finding { restorable, problem, left_out };
-        report::send(BackupReportKind::Verification, location, finding, options).await;
-    }
-    print_result(&result?.1, VerifyOutput::text, options)
+    let source = args.archive.source(options)?;
+    let result = match &source {
+        ArchiveSource::Location(location) if options.names_a_cluster() => {
+            let cluster = options.cluster()?;
+            let result = Box::pin(verify(args, &source, options)).await;
+            let kind = BackupReportKind::Verification;
+            cluster.report_backup(kind, &full_name(location), finding_of(&result, args)).await;
+            result
+        }
+        _ => Box::pin(verify(args, &source, options)).await,
+    };
+    print_result(&VerifyOutput::new(&result?), VerifyOutput::text, options)
 }
 
-async fn verify(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result<(Verified, VerifyOutput)> {
-    let store = args.archive.store(options).await?;
-    let (began_us, reader) = (now_us(), args.archive.reader(&*store).await?);
+async fn verify(
+    args: &BackupVerifyArgs,
+    source: &ArchiveSource,
+    options: &GlobalArgs,
+) -> Result<Verification> {
+    let store = source.open().await?;
+    // The replay can take long, so the age is measured at the moment when the archive is listed.
+    let listed_us = now_us();
+    let reader = args.archive.reader(&*store).await?;
     let scope = Scope { is_all: args.all, replays: !args.no_replay };
     let verified = quorate_backup::verify(&reader, &ThisHost::new(options)?, scope).await?;
-    let (timeline, age) = (verified.timeline, began_us.abs_diff(verified.complete_us));
-    let successor = reader.successor(timeline);
-    let unchecked = successor
+
+    let timeline = verified.timeline;
+    let replaced = reader
+        .successor(timeline)
         .map(|next| format!("timeline {next} has replaced {timeline}, and is not checked"));
-    if let Some(text) = &unchecked {
-        tracing::warn!("{text}");
+    if let Some(warning) = &replaced {
+        tracing::warn!("{warning}");
     }
-    let age = Duration::from_micros(age);
-    if age > args.max_age.unwrap_or(USUAL_AGE_MAX) {
-        let (end, age) = (show(verified.complete_us), show_duration(age));
-        let text = format!("the archive ends at {end}, which is {age} from now");
-        if args.max_age.is_some() {
-            return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
-                .hint("the log of `quorate backup run` has the reason, if it runs"));
-        }
-        tracing::warn!("{text}; with --max-age, this is an error");
+    let age = Duration::from_micros(listed_us.abs_diff(verified.complete_us));
+    check_age(age, verified.complete_us, args.max_age)?;
+    Ok(Verification { verified, gaps: reader.losses().len(), age, replaced })
+}
+
+/// Fails if the archive is older than `--max-age`. Without that flag, an old archive only gets a warning.
+fn check_age(age: Duration, end_us: u64, max_age: Option<Duration>) -> Result<()> {
+    if age <= max_age.unwrap_or(USUAL_AGE_MAX) {
+        return Ok(());
     }
-    let output = VerifyOutput {
-        cluster_id: timeline.cluster.to_string(),
-        timeline: timeline.to_string(),
-        first_index: verified.first.to_string(),
-        last_index: verified.last.to_string(),
-        time: show(verified.time_us),
-        hash_checked_index: verified.hash_checked.to_string(),
-        snapshots: verified.snapshots,
-        gaps: reader.losses().len(),
-        age_seconds: age.as_secs(),
-        unchecked,
-    };
-    Ok((verified, output))
+    let text =
+        format!("the archive ends at {}, which is {} from now", show(end_us), show_duration(age));
+    if max_age.is_some() {
+        return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
+            .hint("the log of `quorate backup run` has the reason, if it runs"));
+    }
+    tracing::warn!("{text}; with --max-age, this is an error");
+    Ok(())
+}
+
+/// Turns the result into a report for the nodes.
+fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding {
+    let mut left_out = Vec::new();
+    if !args.all {
+        left_out.push("older snapshots".to_owned());
+    }
+    if args.no_replay {
+        left_out.push("a replay".to_owned());
+    }
+    match result {
+        Ok(Verification { verified, replaced, .. }) => Finding {
+            restorable: Some(Restorable {
+                timeline: verified.timeline,
+                from_us: verified.from_us,
+                to_us: verified.complete_us,
+            }),
+            // A replaced timeline may have the id of the present cluster, so the nodes could not notice this.
+            problem: replaced.clone(),
+            left_out,
+        },
+        Err(error) => Finding { restorable: None, problem: Some(error.message()), left_out },
+    }
 }
 
 impl VerifyOutput {
+    fn new(verification: &Verification) -> Self {
+        let verified = &verification.verified;
+        Self {
+            cluster_id: verified.timeline.cluster.to_string(),
+            timeline: verified.timeline.to_string(),
+            first_index: verified.first.to_string(),
+            last_index: verified.last.to_string(),
+            time: show(verified.time_us),
+            hash_checked_index: verified.hash_checked.to_string(),
+            snapshots: verified.snapshots,
+            gaps: verification.gaps,
+            age_seconds: verification.age.as_secs(),
+        }
+    }
+
     fn text(&self) -> String {
         let Self { timeline, first_index, last_index, time, hash_checked_index, gaps, .. } = self;
         let mut text = format!("timeline {timeline}: entries {first_index}..{last_index} ");
         text += &match hash_checked_index.as_str() {
-            "0" => format!("have sound checksums, up to {time}\nThey were not replayed."),
+            "0" => format!("have correct checksums, up to {time}\nThey were not replayed."),
             index => format!(
                 "can be restored, up to {time}\nThe hash of the data equals the cluster's at entry {index}."
             ),

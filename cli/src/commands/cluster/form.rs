@@ -1,17 +1,11 @@
 //! `quorate cluster form`: lets waiting nodes form a new cluster.
 
-use std::time::Duration;
-
 use clap::Args;
 use quorate_admin_api::Formed;
-use quorate_node::config::{Endpoint, HostPort};
-use tokio::time::{Instant, sleep};
+use quorate_node::config::HostPort;
+use quorate_operator::Cluster;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::any_node::share_of_time;
-use crate::client::http::RequestError;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Result};
 use crate::keys::node_config::{ADMIN_PORT, CLIENT_PORT};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -25,9 +19,6 @@ Examples:
   quorate cluster form
   quorate cluster form --admin 10.0.0.1:8402";
 
-/// Pause before the next attempt, while nodes are starting.
-const PAUSE: Duration = Duration::from_millis(500);
-
 #[derive(Debug, Args)]
 pub(crate) struct FormArgs {
     /// Admin address of one node; by default port 7402 of the endpoints
@@ -36,8 +27,8 @@ pub(crate) struct FormArgs {
 }
 
 pub(crate) async fn run(args: &FormArgs, options: &GlobalArgs) -> Result {
-    let admins = admin_addresses(args, options)?;
-    let formed = form(&admins, Instant::now() + options.timeout).await?;
+    let cluster = options.cluster()?;
+    let formed = cluster.form(&admin_addresses(args, &cluster)?).await?;
     let text = |result: &Formed| {
         let text = if result.formed { "formed the cluster" } else { "the cluster exists already" };
         text.to_owned()
@@ -45,53 +36,23 @@ pub(crate) async fn run(args: &FormArgs, options: &GlobalArgs) -> Result {
     print_result(&formed, text, options)
 }
 
-/// Nodes tell their admin addresses only once they are members. So this needs the default ports, or the flag.
-fn admin_addresses(args: &FormArgs, options: &GlobalArgs) -> Result<Vec<String>> {
-    if let Some(admin) = args.admin.as_ref().or(options.via.as_ref()) {
+/// Nodes announce their admin addresses only once they are members. So this needs a flag, or the default ports.
+fn admin_addresses(args: &FormArgs, cluster: &Cluster) -> Result<Vec<String>> {
+    if let Some(admin) = &args.admin {
         return Ok(vec![admin.to_string()]);
     }
-    let admin = |endpoint: &Endpoint| {
-        let address = endpoint.0.to_string();
-        let host = address.strip_suffix(&format!(":{CLIENT_PORT}")).ok_or_else(|| {
-            CliError::input(format!("the admin address of {endpoint} is unknown"))
-                .hint("name that of one node with --admin HOST:PORT")
-        })?;
-        Ok(format!("{host}:{ADMIN_PORT}"))
-    };
-    options.endpoints.iter().map(admin).collect()
+    if let Some(via) = cluster.tunnel() {
+        return Ok(vec![via.to_owned()]);
+    }
+    cluster.endpoints().iter().map(|endpoint| default_admin_address(endpoint)).collect()
 }
 
-/// Asks one node after the other, until one succeeds or refuses for good.
-async fn form(admins: &[String], deadline: Instant) -> Result<Formed> {
-    let (mut refusal, mut silence, mut is_unknown) = (None, Vec::new(), false);
-    loop {
-        silence.clear();
-        for (asked, admin) in admins.iter().enumerate() {
-            let deadline = share_of_time(deadline, admins.len() - asked);
-            match AdminClient::new(admin, deadline).form().await {
-                Ok(formed) => return Ok(formed),
-                Err(RequestError::Refused(status, error)) if status.is_client_error() => {
-                    return Err(error.into());
-                }
-                Err(RequestError::Refused(_, error)) => refusal = Some(error),
-                Err(error) => {
-                    is_unknown |= matches!(error, RequestError::NoAnswer(_));
-                    silence.push(format!("{admin}: {error}"));
-                }
-            }
-        }
-        if Instant::now() + 2 * PAUSE >= deadline {
-            break;
-        }
-        sleep(PAUSE).await;
+/// Turns `tcp://HOST:7400` into `HOST:7402`. Fails for any other port.
+fn default_admin_address(endpoint: &str) -> Result<String> {
+    let address = endpoint.trim_start_matches("tcp://");
+    match address.strip_suffix(&format!(":{CLIENT_PORT}")) {
+        Some(host) => Ok(format!("{host}:{ADMIN_PORT}")),
+        None => Err(CliError::input(format!("the admin address of {endpoint} is unknown"))
+            .hint("give the admin address of one node with --admin HOST:PORT")),
     }
-    let text = format!("no node answers at its admin address\n  {}", silence.join("\n  "));
-    Err(match refusal {
-        Some(refusal) => refusal.into(),
-        None if is_unknown => {
-            CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text).hint("run the command again")
-        }
-        None => CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text)
-            .hint("start the nodes, or name the admin address of one with --admin"),
-    })
 }

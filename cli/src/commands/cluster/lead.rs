@@ -1,9 +1,8 @@
 //! `quorate cluster lead`: transfers leadership.
 
 use clap::Args;
+use quorate_operator::{AdminClient, UnconfirmedPolicy};
 
-use crate::client::admin_api::AdminClient;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
 use crate::error::Result;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -19,8 +18,9 @@ pub(crate) struct LeadArgs {
 }
 
 pub(crate) async fn run(args: &LeadArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let node = args.node;
-    let transfer = async |admin: AdminClient| admin.transfer_leadership(node).await;
-    let done = ask_leader(options, UnconfirmedPolicy::Retry, transfer).await?;
+    let transfer = async |leader: AdminClient| leader.transfer_leadership(node).await;
+    let done = cluster.ask_leader(UnconfirmedPolicy::Retry, transfer).await?;
     print_result(&done, |_| format!("node {node} leads"), options)
 }

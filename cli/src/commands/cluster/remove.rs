@@ -1,9 +1,8 @@
 //! `quorate cluster remove`: removes a node for good.
 
 use clap::Args;
+use quorate_operator::{AdminClient, UnconfirmedPolicy};
 
-use crate::client::admin_api::AdminClient;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
 use crate::error::Result;
 use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
@@ -23,10 +22,11 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let node = args.node;
     confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
     let unconfirmed = UnconfirmedPolicy::Unknown("`quorate cluster status` shows the members");
-    let remove = async |admin: AdminClient| admin.remove_member(node).await;
-    let done = ask_leader(options, unconfirmed, remove).await?;
+    let remove = async |leader: AdminClient| leader.remove_member(node).await;
+    let done = cluster.ask_leader(unconfirmed, remove).await?;
     print_result(&done, |_| format!("node {node} leaves the cluster"), options)
 }

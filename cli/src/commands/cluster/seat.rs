@@ -1,11 +1,12 @@
 //! `quorate cluster seat`: admits a node to a seat that has none.
+//!
+//! A seat is a stable number in a cluster, such as that of a pod. Its node gets a new id with each new data directory.
 
 use clap::Subcommand;
 use quorate_admin_api::OpenSeat;
+use quorate_operator::{AdminClient, UnconfirmedPolicy};
 use quorate_raft::seat::SEAT_MAX;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
 use crate::error::Result;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -26,9 +27,10 @@ Examples:
 }
 
 pub(crate) async fn run(command: &SeatCommand, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     let SeatCommand::Open { seat } = *command;
-    let open = async |admin: AdminClient| admin.open_seat(seat).await;
-    let opened = ask_leader(options, UnconfirmedPolicy::Retry, open).await?;
+    let open = async |leader: AdminClient| leader.open_seat(seat).await;
+    let opened = cluster.ask_leader(UnconfirmedPolicy::Retry, open).await?;
     let text = |OpenSeat { node_id, valid_until }: &OpenSeat| {
         format!("seat {seat} is open until {valid_until}; its node gets the id {node_id}")
     };

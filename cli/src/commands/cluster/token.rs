@@ -1,20 +1,18 @@
 //! `quorate cluster token`: invites a new node.
+//!
+//! The leader reserves an id, and returns a token with which one node can join. In a secure cluster, the node also
+//! needs an identity for this id, which the command can generate.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_admin_api::{Invitation, NewMember, Status};
+use quorate_operator::{AdminClient, Cluster, UnconfirmedPolicy};
 use serde::Serialize;
-use tokio::time::Instant;
 
-use crate::client::admin_api::AdminClient;
-use crate::client::identity;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
-use crate::client::topology::discover;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::keys::cluster_folder::ClusterFolder;
-use crate::keys::node_config::{Host, RAFT_PORT, node_config, parse_host};
+use crate::keys::node_config::{Host, NodeNumber, RAFT_PORT, node_config, parse_host};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -33,7 +31,7 @@ pub(crate) struct TokenArgs {
     /// Node that leaves when the new one can vote
     #[arg(long, value_name = "NODE")]
     replaces: Option<u64>,
-    /// Directory from `quorate identity new`, in which that of the new node is created
+    /// Directory from `quorate identity new`, where the new node's directory is created
     #[arg(long, value_name = "DIR", requires = "address")]
     ca: Option<PathBuf>,
     /// Address of the new host, without a port
@@ -47,90 +45,115 @@ pub(crate) struct TokenArgs {
 struct InvitedNode {
     #[serde(flatten)]
     invitation: Invitation,
-    /// Folder with the keys and the configuration of the node.
+    /// Directory with the keys and the configuration of the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     folder: Option<PathBuf>,
 }
 
 pub(crate) async fn run(args: &TokenArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
     // Check the arguments first, because a token reserves an id.
-    let server = match (&args.ca, &args.address) {
+    let new_host = match (&args.ca, &args.address) {
         (Some(ca), Some(address)) => {
-            let cluster = ClusterFolder::open(ca)?;
-            let deadline = Instant::now() + options.timeout;
-            let topology = discover(options, deadline).await?;
-            let status = topology.request(deadline, async |admin| admin.status().await).await?;
-            check_authority(&cluster, ca)?;
-            check_address(address, args.replaces, &status, options).await?;
-            Some((cluster, address, status.cluster_name))
+            Some(Box::pin(NewHost::check(&cluster, ca, address, args.replaces)).await?)
         }
         _ => None,
     };
-    let new = NewMember { replaces: args.replaces };
-    // A repeated request makes another token. The first one then expires unused.
-    let invite = async |admin: AdminClient| admin.invite_member(&new).await;
-    let invitation = ask_leader(options, UnconfirmedPolicy::Retry, invite).await?;
-    let folder = match server {
-        Some((cluster, address, name)) => {
-            let (node, join) = (invitation.node_id, &invitation.join);
-            let join = format!("join = \"{join}\"\n");
-            let config = node_config(address, &name, ("id", node), &join);
-            let folder = cluster.add_node(node, &address.to_string(), Some(&config));
-            if folder.is_err() {
-                // Nobody has the token. If this fails, the invitation expires.
-                let remove = async |admin: AdminClient| admin.remove_member(node).await;
-                let _ = ask_leader(options, UnconfirmedPolicy::Retry, remove).await;
+
+    let new_member = NewMember { replaces: args.replaces };
+    // A repeated request creates another token. The first one then expires unused.
+    let invite = async |leader: AdminClient| leader.invite_member(&new_member).await;
+    let invitation = cluster.ask_leader(UnconfirmedPolicy::Retry, invite).await?;
+
+    let mut invited = InvitedNode { invitation, folder: None };
+    if let Some(new_host) = new_host {
+        match new_host.write_files(&invited.invitation) {
+            Ok(directory) => invited.folder = Some(directory),
+            Err(error) => {
+                withdraw(&cluster, invited.invitation.node_id).await;
+                return Err(error);
             }
-            Some(folder?)
         }
-        None => None,
-    };
-    print_result(&InvitedNode { invitation, folder }, InvitedNode::text, options)
+    }
+    print_result(&invited, InvitedNode::text, options)
 }
 
-/// Checks that `ca` has the keys of the cluster that has just accepted the identity of this process.
-fn check_authority(cluster: &ClusterFolder, ca: &Path) -> Result<()> {
-    let Some(identity) = identity::get() else {
+/// Withdraws an invitation whose token nobody has seen. If this fails, the invitation expires.
+async fn withdraw(cluster: &Cluster, node: u64) {
+    let remove = async |leader: AdminClient| leader.remove_member(node).await;
+    let _ = cluster.ask_leader(UnconfirmedPolicy::Retry, remove).await;
+}
+
+/// The host for which `--ca` and `--address` ask for an identity and a configuration.
+struct NewHost {
+    /// The directory of `--ca`.
+    keys: ClusterFolder,
+    address: Host,
+    cluster_name: String,
+}
+
+impl NewHost {
+    /// Checks both flags against the running cluster.
+    async fn check(
+        cluster: &Cluster,
+        ca: &Path,
+        address: &Host,
+        replaces: Option<u64>,
+    ) -> Result<Self> {
+        let keys = ClusterFolder::open(ca)?;
+        let status = cluster.ask_any(async |node| node.status().await).await?;
+        check_authority(cluster, &keys, ca)?;
+        check_address(cluster, address, replaces, &status).await?;
+        Ok(Self { keys, address: address.clone(), cluster_name: status.cluster_name })
+    }
+
+    /// Writes the identity and the configuration of the invited node. Returns their directory.
+    fn write_files(&self, invitation: &Invitation) -> Result<PathBuf> {
+        let id = invitation.node_id;
+        let join = format!("join = \"{}\"\n", invitation.join);
+        let config = node_config(&self.address, &self.cluster_name, NodeNumber::Id(id), &join);
+        self.keys.add_node(id, &self.address.to_string(), Some(&config))
+    }
+}
+
+/// Checks that `keys`, the directory `ca`, belongs to the cluster that has just accepted the identity of this process.
+fn check_authority(cluster: &Cluster, keys: &ClusterFolder, ca: &Path) -> Result<()> {
+    let Some(identity) = cluster.identity() else {
         return Err(CliError::input("the cluster has no keys, so a node with keys cannot join it")
             .hint("leave out --ca and --address"));
     };
-    if cluster.is_trusted_by(&identity.folder)? {
+    let own_directory = identity.directory();
+    if keys.is_trusted_by(own_directory)? {
         return Ok(());
     }
     Err(CliError::input(format!("--ca {} has the identities of another cluster", ca.display()))
-        .hint(format!("name the directory in which {} was generated", identity.folder.display())))
+        .hint(format!("name the directory in which {} was generated", own_directory.display())))
 }
 
-/// Refuses the address of a member that runs, unless the new node replaces this member.
+/// Refuses the address of a running member, unless the new node replaces this member.
 async fn check_address(
+    cluster: &Cluster,
     address: &Host,
     replaces: Option<u64>,
     status: &Status,
-    options: &GlobalArgs,
 ) -> Result<()> {
     let raft = address.with_port(RAFT_PORT);
-    let members = status.members.iter().filter(|member| Some(member.id) != replaces);
-    for member in members.filter(|member| member.raft.eq_ignore_ascii_case(&raft)) {
-        let list = async |admin: AdminClient| admin.members().await;
-        let seen = ask_leader(options, UnconfirmedPolicy::Retry, list).await?;
-        if seen.iter().any(|seen| seen.id == member.id && seen.answers) {
-            let node = member.id;
-            let text = format!("node {node} runs at {address}");
-            return Err(CliError::new(Exit::REFUSED, Slug::MembersRefused, text)
-                .hint(format!("name the address of the new host, or add --replaces {node}")));
-        }
-    }
-    Ok(())
+    let Some(node) = cluster.running_member_at(&raft, replaces, status).await? else {
+        return Ok(());
+    };
+    let text = format!("node {node} runs at {address}");
+    Err(CliError::new(Exit::REFUSED, Slug::MembersRefused, text)
+        .hint(format!("name the address of the new host, or add --replaces {node}")))
 }
 
 impl InvitedNode {
     fn text(&self) -> String {
         let Invitation { join, valid_until, .. } = &self.invitation;
         match &self.folder {
-            Some(folder) => format!(
+            Some(directory) => format!(
                 "{} has the identity and the configuration of the new node.\n\
                  Copy it to the new host, and start the node before {valid_until}.",
-                folder.display()
+                directory.display()
             ),
             None => format!(
                 "On the new host, with an empty data directory (for one node, until {valid_until}):\n  \

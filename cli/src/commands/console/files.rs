@@ -39,17 +39,23 @@ const FILES: &[(&str, &str)] = embed![
     "verdict.js",
 ];
 
-/// Returns the content type and the content for the path of a request.
-pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
+pub(super) struct StaticFile {
+    pub(super) content_type: &'static str,
+    pub(super) content: &'static str,
+}
+
+/// Returns the file for the path of a request.
+pub(super) fn find(path: &str) -> Option<StaticFile> {
     let name = if path == "/" { "index.html" } else { path.strip_prefix('/')? };
-    let (_, content) = FILES.iter().find(|(it, _)| *it == name)?;
-    let content_type = match name.rsplit_once('.')?.1 {
+    let &(_, content) = FILES.iter().find(|(embedded_name, _)| *embedded_name == name)?;
+    let (_, extension) = name.rsplit_once('.')?;
+    let content_type = match extension {
         "html" => "text/html",
         "svg" => "image/svg+xml",
         "css" => "text/css",
         _ => "text/javascript",
     };
-    Some((content_type, content))
+    Some(StaticFile { content_type, content })
 }
 
 #[cfg(test)]

@@ -1,27 +1,26 @@
-//! Passes the requests of the page on to one cluster.
+//! Forwards the requests of the console's page to one cluster.
+//!
+//! | path | answer |
+//! |---|---|
+//! | `/status` | the report of `quorate cluster status` |
+//! | `/command`, `/query` | the module's reply to the JSON in the body |
+//! | `/nodes/ID/PATH` | the response of that node's admin API to `/PATH` |
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use quorate_admin_api::ApiError;
+use quorate_operator::{CallKind, Cluster, RequestError, UserPayload};
 use quorate_protocol::v2::Member;
+use quorate_schema::Place;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::time::{Duration, Instant};
 
-use super::{Answer, json_answer};
-use crate::client::admin_api::AdminClient;
-use crate::client::http::RequestError;
-use crate::client::identity;
-use crate::client::session::Session;
-use crate::client::topology::discover;
-use crate::commands::cluster::status::ClusterReport;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::payload::UserPayload;
-use crate::payload::by_name::CallKind;
+use super::answer::{Answer, JSON};
+use crate::cluster_choice::ListedCluster;
+use crate::error::{CliError, Result};
 
 /// Time for a node to answer. Activating a module can take this long.
 const NODE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -29,89 +28,101 @@ const NODE_TIME_MAX: Duration = Duration::from_secs(60);
 const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct ClusterProxy {
-    options: GlobalArgs,
-    /// The members, as of the last time that the page asked for them.
+    /// `None` for a cluster that is in no file of services.
+    place: Option<Place>,
+    /// An error if the identity for this cluster cannot be read. All its requests then fail with this error.
+    cluster: Result<Cluster>,
+    /// The members, as of the last request for `/status`.
     members: RefCell<Vec<Member>>,
 }
 
 impl ClusterProxy {
-    pub(super) fn new(options: GlobalArgs) -> Self {
-        Self { options, members: RefCell::default() }
+    pub(super) fn listed(listed: ListedCluster) -> Self {
+        Self { place: Some(listed.place), cluster: listed.cluster, members: RefCell::default() }
+    }
+
+    pub(super) fn unlisted(cluster: Cluster) -> Self {
+        Self { place: None, cluster: Ok(cluster), members: RefCell::default() }
     }
 
     /// Returns the name in the menu. It is empty for a cluster that is in no file of services.
     pub(super) fn name(&self) -> String {
-        self.options.place().map(|place| place.to_string()).unwrap_or_default()
+        self.place.as_ref().map(Place::to_string).unwrap_or_default()
     }
 
-    /// Answers a request, with the identity for this cluster.
     pub(super) async fn answer(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
-        let answer = async {
-            if let Some(path) = path.strip_prefix("/nodes/") {
-                return self.ask_node(path, method, body).await;
-            }
-            Ok(json_answer(&match path {
-                "/status" => self.status().await?,
-                "/command" => self.call(&body, CallKind::Command).await?,
-                "/query" => self.call(&body, CallKind::Query).await?,
-                _ => return Err(CliError::input(format!("there is no {path}"))),
-            }))
-        };
-        identity::scope(&self.options, Box::pin(answer))?.await
+        let cluster = self.cluster.as_ref().map_err(CliError::clone)?;
+        if let Some(node_and_path) = path.strip_prefix("/nodes/") {
+            return self.ask_node(cluster, node_and_path, method, body).await;
+        }
+        match path {
+            "/status" => self.status(cluster).await,
+            "/command" => call(cluster, CallKind::Command, &body).await,
+            "/query" => call(cluster, CallKind::Query, &body).await,
+            _ => Err(CliError::input(format!("there is no {path}"))),
+        }
     }
 
-    /// Returns the report of `quorate cluster status`.
-    async fn status(&self) -> Result<serde_json::Value> {
-        let deadline = Instant::now() + self.options.timeout.min(STATUS_TIME_MAX);
-        let report = ClusterReport::ask(&self.options, deadline).await?;
+    async fn status(&self, cluster: &Cluster) -> Result<Answer> {
+        let deadline = Instant::now() + cluster.timeout().min(STATUS_TIME_MAX);
+        let report = cluster.health(deadline).await?;
         self.members.replace(report.addresses());
         let mut status = json!(report);
-        if let Some(place) = self.options.place() {
-            let mut flags = format!("--service {}", place.service);
-            if place.count > 1 {
-                flags += &format!(" --partition {}", place.partition);
-            }
+        if let Some(place) = &self.place {
             status["service"] = place.to_string().into();
-            status["service-flags"] = flags.into();
+            status["service-flags"] = flags_for(place).into();
         }
-        Ok(status)
+        Ok(Answer::json(&status))
     }
 
-    /// Passes a request on to the admin API of a node. `path` begins with its id.
-    async fn ask_node(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
-        let (node, path) = path.split_at(path.find('/').unwrap_or(path.len()));
-        let admin = self
-            .members
-            .borrow()
-            .iter()
-            .find_map(|member| (member.node.to_string() == node).then(|| member.admin.clone()));
-        let admin = admin.ok_or_else(|| CliError::input(format!("there is no node {node}")))?;
-        let client = AdminClient::new(&admin, Instant::now() + NODE_TIME_MAX);
+    async fn ask_node(
+        &self,
+        cluster: &Cluster,
+        node_and_path: &str,
+        method: Method,
+        body: Bytes,
+    ) -> Result<Answer> {
+        let path_start = node_and_path.find('/').unwrap_or(node_and_path.len());
+        let (node, path) = node_and_path.split_at(path_start);
+        let admin = self.admin_address(node)?;
+        let client = cluster.node(&admin, Instant::now() + NODE_TIME_MAX);
         match client.request(method, path, body).await {
-            Ok(body) if path == "/metrics" => Ok((StatusCode::OK, "text/plain", body)),
-            Ok(body) => Ok((StatusCode::OK, "application/json", body)),
+            Ok(body) if path == "/metrics" => Ok(Answer::ok("text/plain", body)),
+            Ok(body) => Ok(Answer::ok(JSON, body)),
             Err(RequestError::Refused(status, error)) => {
-                let body = serde_json::to_vec(&ApiError { error }).expect("texts become JSON");
-                Ok((status, "application/json", body.into()))
+                let json = serde_json::to_string(&ApiError { error });
+                Ok(Answer::error(status, json.expect("strings can be written as JSON")))
             }
-            Err(error) => Err(CliError::new(
-                Exit::UNREACHABLE,
-                Slug::Unreachable,
-                format!("node {node} does not answer at {admin}: {error}"),
-            )),
+            Err(error) => Err(CliError::unreachable(format!(
+                "node {node} does not answer at {admin}: {error}"
+            ))),
         }
     }
 
-    /// Sends a command or query in a session of its own. The body is its JSON.
-    async fn call(&self, body: &[u8], kind: CallKind) -> Result<serde_json::Value> {
-        let deadline = Instant::now() + self.options.timeout;
-        let json: Box<RawValue> = serde_json::from_slice(body)
-            .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
-        let topology = discover(&self.options, deadline).await?;
-        let session = Session::open(&self.options, &topology, deadline, |builder| builder).await?;
-        let payload = UserPayload::Json(json);
-        let payload = session.converter.to_bytes(kind.payload_kind(), payload, deadline).await?;
-        let (index, answer) = session.run(kind, payload, true, deadline).await?;
-        Ok(json!({ "index": index.to_string(), "answer": answer.text() }))
+    fn admin_address(&self, node: &str) -> Result<String> {
+        let members = self.members.borrow();
+        match members.iter().find(|member| member.node.to_string() == node) {
+            Some(member) => Ok(member.admin.clone()),
+            None => Err(CliError::input(format!("there is no node {node}"))),
+        }
     }
+}
+
+/// Sends a command or query in a session of its own.
+async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> {
+    let deadline = cluster.deadline();
+    let json: Box<RawValue> = serde_json::from_slice(body)
+        .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
+    let discovery = cluster.discover(deadline).await?;
+    let reply = Box::pin(discovery.call(kind, UserPayload::Json(json), None, deadline)).await?;
+    Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
+}
+
+/// Returns the flags with which the CLI chooses this cluster. The page shows them in the commands that it suggests.
+fn flags_for(place: &Place) -> String {
+    let mut flags = format!("--service {}", place.service);
+    if place.count > 1 {
+        flags += &format!(" --partition {}", place.partition);
+    }
+    flags
 }

@@ -6,14 +6,15 @@ use clap::Args;
 use quorate_admin_api::data::{ModuleData as _, collection_of, collection_prefix, show_value};
 use quorate_admin_api::{Entry, ValueFormat, split_row_version};
 use quorate_core::state::Visit;
+use quorate_operator::Progress as _;
+use quorate_operator::escape::one_line;
 use serde_json::json;
 
 use super::source::{SourceArgs, note_index};
 use super::{no_collection, parse_collection};
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
+use crate::snapshot_file::SnapshotFile;
 use crate::terminal::output::print;
 
 pub(crate) const HELP: &str = "\
@@ -38,48 +39,65 @@ pub(crate) struct DataExportArgs {
 
 pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
     let collection = args.collection.as_deref();
-    let prefix = collection.map_or(Ok(Vec::new()), collection_prefix).map_err(CliError::input)?;
     let mut file = args.source.snapshot(options).await?;
     if io::stdout().is_terminal() {
+        // The progress bar would mix with the lines.
         file.progress.end();
     }
-    let (mut lines, mut count, mut printed) = (String::new(), 0_u64, Ok(()));
-    file.scan(&prefix, &mut |stored, value| {
-        if collection.is_none_or(|name| name == collection_of(stored)) {
-            lines += &line(&Entry::new(stored, value));
-            count += 1;
-        }
-        if lines.len() >= BUFFER_BYTES {
-            printed = print(&std::mem::take(&mut lines));
-        }
-        if printed.is_ok() && stored.starts_with(&prefix) { Visit::More } else { Visit::Stop }
-    })?;
-    printed?;
-    if !lines.is_empty() {
-        print(&lines)?;
-    }
+    let count = print_lines(&mut file, collection)?;
     file.check_rest()?;
     file.progress.end();
-    if let (Some(name), 0) = (collection, count) {
+    if let Some(name) = collection
+        && count == 0
+    {
         return Err(no_collection(name, file.header.index));
     }
     note_index(file.header.index, options);
     Ok(Exit::OK)
 }
 
-/// Embeds stored JSON only if it is printed byte for byte. Other JSON becomes `text`. The version of
-/// an upgraded row gets a field of its own.
+/// Prints the entries of one collection, or of all. Returns their number.
+fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64> {
+    let prefix = match collection {
+        Some(name) => collection_prefix(name).map_err(CliError::input)?,
+        None => Vec::new(),
+    };
+    let mut buffer = String::new();
+    let mut count = 0;
+    // The visitor cannot return an error, so it keeps it here and stops the scan.
+    let mut printed = Ok(());
+    file.scan(&prefix, &mut |stored_key, value| {
+        if collection.is_none_or(|name| name == collection_of(stored_key)) {
+            buffer += &line(&Entry::new(stored_key, value));
+            count += 1;
+        }
+        if buffer.len() >= BUFFER_BYTES {
+            printed = print(&buffer);
+            buffer.clear();
+        }
+        if printed.is_ok() && stored_key.starts_with(&prefix) { Visit::More } else { Visit::Stop }
+    })?;
+    printed?;
+    if !buffer.is_empty() {
+        print(&buffer)?;
+    }
+    Ok(count)
+}
+
+/// Formats an entry as a line of JSON. Stored JSON is embedded only if it can be printed byte for byte. Other JSON
+/// becomes `text`.
 fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
-    let (version, json) = split_row_version(value.as_bytes());
-    let (row_format, json) = show_value(json);
-    let is_exact_json = row_format == ValueFormat::Json && one_line(json.trim()) == *json;
-    let value = match format {
+    // An upgraded row has its version before the JSON, as in `v2 {"a":1}`, so its format is text.
+    let (version, row) = split_row_version(value.as_bytes());
+    let (row_format, row) = show_value(row);
+    let is_exact_json = row_format == ValueFormat::Json && one_line(row.trim()) == *row;
+    let fields = match format {
         ValueFormat::Json if is_exact_json => format!(r#""json":{value}"#),
-        ValueFormat::Text if is_exact_json => format!(r#""version":{version},"json":{json}"#),
+        ValueFormat::Text if is_exact_json => format!(r#""version":{version},"json":{row}"#),
         ValueFormat::Hex => format!(r#""hex":"{value}""#),
         _ => format!(r#""text":{}"#, json!(value)),
     };
-    format!("{{\"collection\":{},\"key\":{},{value}}}\n", json!(collection), json!(key))
+    format!("{{\"collection\":{},\"key\":{},{fields}}}\n", json!(collection), json!(key))
 }
 
 #[cfg(test)]

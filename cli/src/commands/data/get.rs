@@ -7,8 +7,7 @@ use quorate_admin_api::{DataAt, Entry, EntrySelection, ValueFormat};
 
 use super::parse_collection;
 use super::source::{SourceArgs, note_index};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::output::{print_bytes, print_result};
 

@@ -3,13 +3,12 @@
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
+use quorate_operator::escape::one_line;
 
 use super::source::{SourceArgs, note_index};
 use super::{no_collection, parse_collection};
-use crate::error::Result;
-use crate::exit_code::Exit;
+use crate::error::{Exit, Result};
 use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -45,9 +44,13 @@ pub(crate) struct DataListArgs {
 
 pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
     let index = if let Some(name) = &args.collection {
-        let (prefix, after, limit) = (args.prefix.clone(), args.after.clone(), args.limit);
-        let collection = name.clone();
-        let selection = EntrySelection { collection, prefix, after, limit, ..Default::default() };
+        let selection = EntrySelection {
+            collection: name.clone(),
+            prefix: args.prefix.clone(),
+            after: args.after.clone(),
+            limit: args.limit,
+            ..Default::default()
+        };
         let page = args.source.entries(selection, options).await?;
         if page.data.entries.is_empty() && args.prefix.is_none() && args.after.is_none() {
             return Err(no_collection(name, page.index));
@@ -79,12 +82,14 @@ pub(crate) fn collections_text(list: &Collections) -> String {
 }
 
 fn entries_text(page: &Entries) -> String {
-    let rows = page.entries.iter().map(|it| (one_line(&it.key), one_line(&it.value_text())));
-    let rows: Vec<_> = [("KEY".to_owned(), "VALUE".to_owned())].into_iter().chain(rows).collect();
-    let widths = rows.iter().map(|(key, _)| key.chars().count());
+    let mut rows = vec![["KEY".to_owned(), "VALUE".to_owned()]];
+    for entry in &page.entries {
+        rows.push([one_line(&entry.key), one_line(&entry.value_text())]);
+    }
+    let widths = rows.iter().map(|[key, _]| key.chars().count());
     let width = widths.filter(|width| *width <= ALIGNED_KEY_CHARS_MAX).max().unwrap_or(0);
     let lines =
-        rows.iter().map(|(key, value)| format!("{key:width$}  {value}").trim_end().to_owned());
+        rows.iter().map(|[key, value]| format!("{key:width$}  {value}").trim_end().to_owned());
     let table = lines.collect::<Vec<_>>().join("\n");
     match &page.next {
         None if page.entries.is_empty() => "no such keys".to_owned(),

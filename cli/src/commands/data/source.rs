@@ -1,22 +1,16 @@
-//! The place from which `quorate data` reads: a cluster, or a snapshot file.
+//! The source from which `quorate data` reads: a cluster, or a snapshot file.
 
-use std::cmp::Reverse;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
 use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, data};
-use tokio::time::Instant;
+use quorate_operator::{AdminClient, RequestError, UnconfirmedPolicy};
 
-use crate::client::admin_api::AdminClient;
-use crate::client::any_node::{ADMIN_HINT, first_answer, share_of_time};
-use crate::client::http::RequestError;
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
-use crate::client::survey::Survey;
-use crate::commands::snapshot::save::to_temporary_file;
 use crate::error::{Result, Slug};
 use crate::options::{Format, GlobalArgs};
 use crate::snapshot_file::SnapshotFile;
+use crate::snapshot_file::target::download_to_temporary_file;
 
 #[derive(Debug, Args)]
 pub(super) struct SourceArgs {
@@ -28,9 +22,10 @@ pub(super) struct SourceArgs {
     stale: bool,
 }
 
+/// A command calls exactly one of these methods. With `--snapshot`, it needs no cluster.
 impl SourceArgs {
     pub(super) async fn collections(&self, options: &GlobalArgs) -> Result<DataAt<Collections>> {
-        let ask = async |admin: AdminClient| admin.collections(self.stale).await;
+        let ask = async |node: AdminClient| node.collections(self.stale).await;
         self.read(options, |file| data::collections(file, u64::MAX), ask).await
     }
 
@@ -40,7 +35,7 @@ impl SourceArgs {
         options: &GlobalArgs,
     ) -> Result<DataAt<Entries>> {
         let selection = EntrySelection { stale: self.stale, ..selection };
-        let ask = async |admin: AdminClient| admin.entries(&selection).await;
+        let ask = async |node: AdminClient| node.entries(&selection).await;
         self.read(options, |file| data::entries(file, &selection), ask).await
     }
 
@@ -49,11 +44,14 @@ impl SourceArgs {
         if let Some(path) = &self.snapshot {
             return SnapshotFile::open(path, options);
         }
-        let file = to_temporary_file(self.stale, options).await?;
-        self.warn_if_stale();
+        let file = download_to_temporary_file(&options.cluster()?, self.stale, options).await?;
+        if self.stale {
+            warn_of_stale_data();
+        }
         SnapshotFile::new(&file, "the snapshot of the cluster".to_owned(), options)
     }
 
+    /// Gets the same data in one of two ways: with `read_file` from the snapshot, or with `ask` from a node.
     async fn read<T>(
         &self,
         options: &GlobalArgs,
@@ -65,10 +63,13 @@ impl SourceArgs {
             let data = read_file(&mut file)?;
             return Ok(DataAt { node_id: None, index: file.header.index, stale: false, data });
         }
+        let cluster = options.cluster()?;
         if self.stale {
-            return ask_newest_node(options, ask).await.inspect(|_| self.warn_if_stale());
+            let answer = cluster.ask_newest(ask).await?;
+            warn_of_stale_data();
+            return Ok(answer);
         }
-        let answer = ask_leader(options, UnconfirmedPolicy::Retry, ask).await;
+        let answer = cluster.ask_leader(UnconfirmedPolicy::Retry, ask).await;
         answer.map_err(|error| match error.slug() {
             Slug::NoLeader => {
                 error.hint("if the majority is lost, --stale shows the data that is left")
@@ -76,23 +77,10 @@ impl SourceArgs {
             _ => error,
         })
     }
-
-    fn warn_if_stale(&self) {
-        if self.stale {
-            tracing::warn!("the data may lack acknowledged commands, because of --stale");
-        }
-    }
 }
 
-async fn ask_newest_node<T>(
-    options: &GlobalArgs,
-    ask: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
-) -> Result<T> {
-    let deadline = Instant::now() + options.timeout;
-    let mut nodes = Survey::take(options, share_of_time(deadline, 3)).await?.nodes;
-    nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(|it| it.applied_index)));
-    let admins: Vec<String> = nodes.into_iter().map(|node| node.member.admin).collect();
-    first_answer(&admins, deadline, ADMIN_HINT, async |admin| Ok(ask(admin).await?)).await
+fn warn_of_stale_data() {
+    tracing::warn!("the data may lack acknowledged commands, because of --stale");
 }
 
 /// Tells people on standard error how new the data is. JSON has the index as a field.

@@ -1,4 +1,7 @@
 //! Keeps the generated clients of a project up to date.
+//!
+//! A project lists their files in Cargo.toml or package.json. Other code depends on the types in an existing client,
+//! so a client keeps its precision (plain numbers, bigint, or dates), and its hooks for React.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,47 +10,73 @@ use std::path::Path;
 use quorate_schema::{Language, Precision, Schema};
 
 use crate::error::{CliError, Result};
+use crate::library::expects_dates;
+use crate::module_file::schema::no_schema;
 
-/// Writes the client of `schema` to `file`, whose extension chooses the language. A new file has dates if
-/// `has_dates` is true. Returns false if the file was up to date.
-pub(super) fn update(file: &Path, schema: &Schema, has_dates: bool) -> Result<bool> {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ClientUpdate {
+    Written,
+    Unchanged,
+}
+
+/// Writes the client of the module `code` to `file`, whose extension chooses the language.
+pub(super) fn update(file: &Path, code: &[u8]) -> Result<ClientUpdate> {
+    let Ok(Some(schema)) = Schema::of_module(code) else {
+        return Err(no_schema(&format!("{} needs a module with a schema", file.display())));
+    };
+    let default_precision = if expects_dates(code) { Precision::Dates } else { Precision::Exact };
+    write_client(file, &schema, default_precision)
+}
+
+/// `default_precision` applies to a file that is new or empty.
+fn write_client(
+    file: &Path,
+    schema: &Schema,
+    default_precision: Precision,
+) -> Result<ClientUpdate> {
     let name = file.display();
-    let language = match file.extension().and_then(|extension| extension.to_str()) {
-        Some("ts" | "mts") => Language::TypeScript,
-        Some("tsx") => Language::React,
-        Some("py") => Language::Python,
-        _ => {
-            return Err(CliError::input(format!(
-                "the client {name} must end with .ts, .tsx or .py"
-            )));
-        }
-    };
     let failed = |error| CliError::host(format!("cannot write {name}: {error}"));
+    let mut language = language_of(file)?;
     let old = match fs::read_to_string(file) {
+        Ok(old) => old,
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        old => old.map_err(failed)?,
+        Err(error) => return Err(failed(error)),
     };
-    // Programs that use the file depend on its hooks and its precision.
-    let language = if Language::is_react_client(&old) { Language::React } else { language };
+    if Language::is_react_client(&old) {
+        language = Language::React;
+    }
     let precision = match Precision::of_client(&old) {
         Some(precision) => precision,
-        None if old.trim().is_empty() && (has_dates || language == Language::React) => {
-            Precision::Dates
-        }
-        None if old.trim().is_empty() => Precision::Exact,
-        None => {
+        None if !old.trim().is_empty() => {
             let text = format!("{name} is not a generated client, so it is not replaced");
             return Err(CliError::input(text).hint("name another file in `clients`"));
         }
+        None if language == Language::React => Precision::Dates,
+        None => default_precision,
     };
+
     let client = schema.client(language, precision);
     let client = client.map_err(|error| CliError::input(format!("{name}: {error}")))?;
     if client == old {
-        return Ok(false);
+        return Ok(ClientUpdate::Unchanged);
     }
-    file.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
+    if let Some(directory) = file.parent() {
+        fs::create_dir_all(directory).map_err(failed)?;
+    }
     fs::write(file, client).map_err(failed)?;
-    Ok(true)
+    Ok(ClientUpdate::Written)
+}
+
+fn language_of(file: &Path) -> Result<Language> {
+    match file.extension().and_then(|extension| extension.to_str()) {
+        Some("ts" | "mts") => Ok(Language::TypeScript),
+        Some("tsx") => Ok(Language::React),
+        Some("py") => Ok(Language::Python),
+        _ => {
+            let name = file.display();
+            Err(CliError::input(format!("the client {name} must end with .ts, .tsx or .py")))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -63,26 +92,28 @@ mod tests {
         let file = directory.path().join("web/counter.ts");
         let read = || fs::read_to_string(&file).expect("a file");
 
-        for (has_dates, precision) in [(true, Precision::Dates), (false, Precision::Exact)] {
-            assert_eq!(update(&file, &schema, has_dates), Ok(true));
+        for (precision, other) in
+            [(Precision::Dates, Precision::Exact), (Precision::Exact, Precision::Dates)]
+        {
+            assert_eq!(write_client(&file, &schema, precision), Ok(ClientUpdate::Written));
             assert_eq!(read(), client(precision));
-            assert_eq!(update(&file, &schema, !has_dates), Ok(false));
+            assert_eq!(write_client(&file, &schema, other), Ok(ClientUpdate::Unchanged));
             fs::remove_file(&file).expect("a file");
         }
 
         fs::write(&file, client(Precision::Loose) + "outdated").expect("a write");
-        assert_eq!(update(&file, &schema, true), Ok(true));
+        assert_eq!(write_client(&file, &schema, Precision::Dates), Ok(ClientUpdate::Written));
         assert_eq!(read(), client(Precision::Loose));
 
         let hooks = schema.client(Language::React, Precision::Dates).expect("a client");
         fs::write(&file, &hooks).expect("a write");
-        assert_eq!(update(&file, &schema, false), Ok(false));
+        assert_eq!(write_client(&file, &schema, Precision::Exact), Ok(ClientUpdate::Unchanged));
         let new = file.with_extension("tsx");
-        assert_eq!(update(&new, &schema, false), Ok(true));
+        assert_eq!(write_client(&new, &schema, Precision::Exact), Ok(ClientUpdate::Written));
         assert_eq!(fs::read_to_string(new).expect("a file"), hooks);
 
         fs::write(&file, "my own work").expect("a write");
-        assert!(update(&file, &schema, true).is_err());
+        assert!(write_client(&file, &schema, Precision::Dates).is_err());
         assert_eq!(read(), "my own work");
     }
 }

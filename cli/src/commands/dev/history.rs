@@ -1,4 +1,6 @@
-//! The archive that `quorate dev` keeps of its own cluster, for `quorate backup history` and its siblings.
+//! The archive that `quorate dev` keeps of its own cluster, for `quorate backup history` and related commands.
+//!
+//! It is an ordinary backup in the data directory, written by the same copier as that of `quorate backup run`.
 
 use std::convert::Infallible;
 use std::io;
@@ -6,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_backup::{Copier, CopyStatus, Directory, Policy};
+use quorate_operator::Cluster;
+use quorate_operator::backup::Nodes;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::cluster::Running;
-use crate::commands::backup::nodes::Nodes;
+use super::running::RunningNodes;
 use crate::error::{CliError, Result};
 use crate::local_node::runtime::driver;
-use crate::options::GlobalArgs;
 
 /// Directory of the archive, in the data directory.
 const DIRECTORY: &str = "archive";
@@ -25,12 +27,12 @@ const POLICY: Policy = Policy {
     snapshots_max: 4,
     log_bytes_max: 64 << 20,
     recipients: Vec::new(),
-    // Any cluster, also one that begins empty.
+    // The empty prefix matches the id of any cluster, even of one that starts again without data.
     cluster: Some(String::new()),
 };
 const FIRST_SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the directory of the archive, which the nodes tell the CLI.
+/// Returns the absolute path of the archive. The nodes announce it, so that other commands need no `--from`.
 pub(super) fn directory(data: &Path) -> Result<PathBuf> {
     std::path::absolute(data.join(DIRECTORY)).map_err(|error| unwritable(data, &error))
 }
@@ -46,22 +48,29 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn open(data: &Path) -> Result<Self> {
-        let store = Directory::create(&directory(data)?).map_err(|it| unwritable(data, &it))?;
+        let store =
+            Directory::create(&directory(data)?).map_err(|error| unwritable(data, &error))?;
         Ok(Self { store, status: watch::Sender::default() })
     }
 
-    /// Copies until it is cancelled. `options` name the nodes.
-    pub(super) async fn keep(&self, running: &Running, options: &GlobalArgs) -> Result<Infallible> {
-        let (source, driver) = (&Nodes::new(options.clone()), &driver()?);
+    /// Copies the log and the snapshots of the cluster to the archive, until the future is dropped.
+    pub(super) async fn record(
+        &self,
+        running: &RunningNodes,
+        cluster: &Cluster,
+    ) -> Result<Infallible> {
+        let source = &Nodes::new(cluster.clone());
+        let driver = &driver()?;
         let Self { store, status } = self;
-        running.first().await;
+        running.wait_for_any().await;
         Ok(Copier { source, store, policy: POLICY, driver, status }.run().await)
     }
 
-    /// Waits for the first snapshot. Commands before it would be missing in the history.
-    pub(super) async fn begun(&self) {
+    /// Commands that are sent before the first snapshot would be missing from the history.
+    pub(super) async fn wait_for_first_snapshot(&self) {
         let mut status = self.status.subscribe();
-        // The cluster is of use without a history, too.
-        let _ = timeout(FIRST_SNAPSHOT_TIME_MAX, status.wait_for(|it| it.newest.is_some())).await;
+        let archived = status.wait_for(|status| status.newest.is_some());
+        // A timeout is not an error, because the cluster is also useful without a history.
+        let _ = timeout(FIRST_SNAPSHOT_TIME_MAX, archived).await;
     }
 }

@@ -1,8 +1,11 @@
-//! Standard input of `quorate dev`: orders for the nodes, and answers to questions.
+//! Reads the standard input of `quorate dev`, which has both orders for the nodes and answers to questions.
+//!
+//! One thread reads all lines. A line that begins with `stop` or `start` is always an order. Any other line answers the
+//! open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it as invalid.
 
 use std::future::pending;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc as std_mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -15,32 +18,34 @@ use crate::options::{Format, GlobalArgs};
 use crate::terminal::confirm::is_yes;
 use crate::terminal::output::print;
 
-const POLL_PAUSE: Duration = Duration::from_millis(50);
-/// A terminal has no longer lines.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest line that a terminal delivers.
 const LINE_BYTES_MAX: u64 = 4096;
 const ORDERS_QUEUED_MAX: usize = 64;
 
-/// An open question, which takes the next line that is no order.
+/// An open question. The reading thread sends true for yes. A question whose receiver is gone has been withdrawn.
 type Question = oneshot::Sender<bool>;
 
 pub(super) struct Input {
     orders: Mutex<mpsc::Receiver<String>>,
-    questions: Sender<Question>,
-    /// Held while a question is open, so that an answer belongs to the last one on the screen.
+    questions: std_mpsc::Sender<Question>,
+    /// Held while a question is open, so that an answer belongs to the last question on the screen.
     asking: Mutex<()>,
+    /// Notified once `ready` has been printed.
     ready: Notify,
+    /// True if orders name a service, and not just a node.
     has_services: bool,
 }
 
 impl Input {
     pub(super) fn open(has_services: bool) -> Self {
-        let (sender, orders) = mpsc::channel(ORDERS_QUEUED_MAX);
-        let (questions, asked) = channel();
-        // Not a task: the end of the runtime would wait for the read.
-        thread::spawn(move || pass_lines(&sender, &asked));
+        let (order_sender, order_receiver) = mpsc::channel(ORDERS_QUEUED_MAX);
+        let (question_sender, question_receiver) = std_mpsc::channel();
+        // This is a thread and not a blocking task, because the runtime would wait for the read when it shuts down.
+        thread::spawn(move || dispatch_lines(&order_sender, &question_receiver));
         Self {
-            orders: Mutex::new(orders),
-            questions,
+            orders: Mutex::new(order_receiver),
+            questions: question_sender,
             asking: Mutex::new(()),
             ready: Notify::new(),
             has_services,
@@ -67,11 +72,11 @@ impl Input {
     }
 
     /// Waits for [`Self::announce_ready`]. An earlier order could keep the cluster from forming.
-    pub(super) async fn ready(&self) {
+    pub(super) async fn wait_until_ready(&self) {
         self.ready.notified().await;
     }
 
-    /// Never returns after the end of the input. Cancel-safe.
+    /// Waits for the next order. After the end of the input, waits forever. Cancel-safe.
     pub(super) async fn next_order(&self) -> String {
         let order = self.orders.lock().await.recv().await;
         match order {
@@ -80,15 +85,15 @@ impl Input {
         }
     }
 
-    /// Returns false without a terminal, and for a job in the background.
+    /// Returns true if this process is in the foreground of a terminal.
     pub(super) fn can_ask(&self) -> bool {
         tcgetpgrp(io::stdin()) == Ok(getpgrp())
     }
 
-    /// Returns true if the user answers yes. Dropping the future takes the question back.
+    /// Returns true if the user answers yes. Dropping the future withdraws the question.
     pub(super) async fn ask(&self, question: &str) -> bool {
         let _asking = self.asking.lock().await;
-        // Earlier input is no answer.
+        // Discards what the user typed before the question appeared.
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
         let (sender, answer) = oneshot::channel();
         let is_open = self.questions.send(sender).is_ok();
@@ -97,27 +102,45 @@ impl Input {
     }
 }
 
-fn pass_lines(orders: &mpsc::Sender<String>, questions: &Receiver<Question>) {
+/// The loop of the reading thread.
+fn dispatch_lines(orders: &mpsc::Sender<String>, questions: &std_mpsc::Receiver<Question>) {
     while let Some(line) = read_line() {
         let is_order = matches!(line.split_whitespace().next(), Some("stop" | "start"));
-        let is_answer = !is_order
-            && questions.try_iter().any(|question| question.send(is_yes(line.as_bytes())).is_ok());
-        if !is_answer && !line.trim().is_empty() && orders.blocking_send(line).is_err() {
+        if !is_order && answer_open_question(&line, questions) {
+            continue;
+        }
+        if line.trim().is_empty() {
+            continue;
+        }
+        if orders.blocking_send(line).is_err() {
             return;
         }
     }
 }
 
-/// Returns `None` at the end of the input. Ctrl-D does not end a terminal.
+/// Returns false if no question is open. Skips questions that have been withdrawn.
+fn answer_open_question(line: &str, questions: &std_mpsc::Receiver<Question>) -> bool {
+    let answer = is_yes(line.as_bytes());
+    questions.try_iter().any(|question| question.send(answer).is_ok())
+}
+
+/// Returns `None` at the end of the input. A terminal has no end, even after Ctrl-D.
 fn read_line() -> Option<String> {
     let stdin = io::stdin();
-    // SIGTTIN stops a job that reads in the background. A job can also be moved there while it reads, so
-    // read only once a line has arrived.
-    let is_background = || tcgetpgrp(&stdin).is_ok_and(|group| group != getpgrp());
-    while stdin.is_terminal() && (is_background() || rustix::io::ioctl_fionread(&stdin) == Ok(0)) {
-        thread::sleep(POLL_PAUSE);
+    while stdin.is_terminal() && !can_read_at_once(&stdin) {
+        thread::sleep(POLL_INTERVAL);
     }
     let mut line = Vec::new();
     stdin.lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).ok()?;
-    (!line.is_empty() || stdin.is_terminal()).then(|| String::from_utf8_lossy(&line).into_owned())
+    if line.is_empty() && !stdin.is_terminal() {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&line).into_owned())
+}
+
+/// A background job that reads from its terminal is stopped by SIGTTIN, and all nodes with it. The shell can also
+/// move the job to the background during a read. So a read begins only in the foreground, once a line has arrived.
+fn can_read_at_once(terminal: &io::Stdin) -> bool {
+    let is_background = tcgetpgrp(terminal).is_ok_and(|group| group != getpgrp());
+    !is_background && rustix::io::ioctl_fionread(terminal) != Ok(0)
 }

@@ -1,50 +1,47 @@
-//! Prints the log lines and panics of the module, each one once.
+//! Prints the log lines and panics of the module for `quorate dev --watch`, each one once.
+//!
+//! Every node runs each command, and so logs the same lines. Only the node that has run the longest shows them. A query
+//! runs on a single node, so every node shows the lines of its own queries.
 
-use std::time::Duration;
+use quorate_operator::module_log::NodeLog;
 
-use tokio::time::{Instant, sleep};
-
-use super::cluster::{Addresses, Running};
-use crate::client::admin_api::{AdminClient, LogFilter};
+use super::running::NodeAddresses;
+use super::target::Target;
 use crate::error::Result;
 use crate::terminal::log_line::format_line;
 use crate::terminal::output::print;
 
-/// Time for which a node waits for another line before it answers.
-const LONG_POLL: Duration = Duration::from_secs(20);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Beginnings of the functions that handle a panic, or that call the author's code.
-const LIBRARIES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
+/// Backtraces leave out the functions whose names begin like this. They handle a panic, or call the author's code.
+const LIBRARY_PREFIXES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
 
-/// Follows the node `id` whenever it runs. Returns only if the output is closed.
-pub(super) async fn follow(id: u16, running: &Running, prefix: &str) -> Result<()> {
-    let find = |nodes: &[Addresses]| nodes.iter().find(|node| node.id == id).copied();
+/// Follows the node `id` whenever it is running. Returns only if the output is closed.
+pub(super) async fn follow(target: &Target<'_>, id: u16) -> Result<()> {
     loop {
-        let node = running.wait_for(find).await;
+        let node = target.running.wait_until_running(id).await;
         tokio::select! {
-            result = print_lines(node, running, prefix) => return result,
-            () = running.wait_for(|nodes| find(nodes).is_none().then_some(())) => {}
+            result = print_lines(target, node) => return result,
+            () = target.running.wait_until_stopped(id) => {}
         }
     }
 }
 
-/// Every node runs each command, so only the first one reports commands. A query runs on one node.
-async fn print_lines(node: Addresses, running: &Running, prefix: &str) -> Result<()> {
-    let (address, mut after) = (node.admin.to_string(), 0);
-    let filter = LogFilter { since_us: 0, module: None };
+async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
+    let mut log = NodeLog::new(&target.cluster, node.admin.to_string());
     loop {
-        let admin = AdminClient::new(&address, Instant::now() + 2 * LONG_POLL);
-        let Ok(answer) = admin.module_log(&filter, after, LONG_POLL).await else {
-            sleep(RETRY_PAUSE).await;
-            continue;
-        };
-        after = answer.next;
-        let is_first = running.first().await.id == node.id;
-        for mut line in answer.lines.into_iter().filter(|line| is_first || line.entry.is_none()) {
-            line.backtrace.retain(|function| {
-                !LIBRARIES.iter().any(|name| function.trim_start_matches('<').starts_with(name))
-            });
-            print(&format!("{prefix}{}", format_line(&line)))?;
+        let lines = log.next_lines().await;
+        let shows_commands = target.running.oldest().await.id == node.id;
+        for mut line in lines {
+            let is_from_query = line.entry.is_none();
+            if shows_commands || is_from_query {
+                line.backtrace.retain(|function| !is_library_function(function));
+                print(&format!("{}{}", target.plan.prefix, format_line(&line)))?;
+            }
         }
     }
+}
+
+fn is_library_function(name: &str) -> bool {
+    // The method of a trait is written as `<Type as Trait>::method`.
+    let name = name.trim_start_matches('<');
+    LIBRARY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

@@ -17,12 +17,18 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::background::{ProcessGroup, blocking};
+use super::build::Build;
 use super::sources::Sources;
-use super::watch::{Build, Project};
 use crate::error::{CliError, Result};
+use crate::library::warn_if_outdated;
 use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::check_rules;
 use crate::module_file::{read_module, schema};
+
+/// The name of the admission rule that limits the size of functions, which a quick build can exceed.
+const LIMIT_RULE: &str = "module-limit";
+/// The trait that payload types need for the schema. Only rustc's own words say which trait an error is about.
+const SCHEMA_TRAIT: &str = "JsonSchema";
 
 /// The table `[package.metadata.quorate]` of `Cargo.toml`.
 #[derive(Debug, Default, Deserialize)]
@@ -40,7 +46,7 @@ pub(super) struct RustProject {
     /// Shares its compiled code with the nodes.
     engine: Arc<Engine>,
     is_colored: bool,
-    /// The files that the manifest names.
+    /// The usual files of the crate, of its workspace, and of the crates that it depends on by path.
     declared: Vec<PathBuf>,
     /// The files that the last successful build read, such as those of `include_str!`.
     compiled: Vec<PathBuf>,
@@ -55,19 +61,74 @@ struct CargoRun {
     has_other_error: bool,
 }
 
+struct CompiledCrate {
+    file: PathBuf,
+    /// True if the module was built with the code that returns its schema.
+    can_return_schema: bool,
+}
+
 impl RustProject {
     pub(super) fn new(args: CrateArgs, engine: Engine, is_colored: bool) -> Result<Self> {
+        // Fails at once if the directory has no crate.
         args.manifest()?;
         let declared = crate_files(&args.dir.canonicalize().unwrap_or_default());
         Ok(Self { args, engine: Arc::new(engine), is_colored, declared, compiled: Vec::new() })
     }
 
-    /// Returns the compiled file, and whether it can return its schema.
-    async fn compile(&self, module: &ModuleCrate, profile: Profile) -> Result<(PathBuf, bool)> {
+    pub(super) fn sources(&self) -> Sources {
+        Sources { paths: [&self.declared[..], &self.compiled].concat(), extensions: &["rs"] }
+    }
+
+    pub(super) async fn build(&mut self) -> Result<Build> {
+        let args = self.args.clone();
+        let module = blocking(move || ModuleCrate::open(&args)).await?;
+        self.declared = declared_files(&module);
+        let settings = read_settings(&module)?;
+
+        let mut compiled = self.compile(&module, Profile::Quick).await?;
+        self.compiled = files_read_for(&compiled.file);
+        self.compiled.retain(|path| !path.starts_with(module.target()));
+        let mut code = read_module(&compiled.file)?;
+        let verdict = self.engine.check(&code, &ModuleLimits::default());
+        if verdict.is_err_and(|rejection| rejection.code == LIMIT_RULE) {
+            eprintln!(
+                "the quick build exceeds a limit for modules; building with all optimisations"
+            );
+            compiled = self.compile(&module, Profile::Release).await?;
+            code = read_module(&compiled.file)?;
+        }
+
+        // Errors name the crate, because the path of the compiled file means nothing to the user.
+        let name = PathBuf::from(module.package.name.as_str());
+        check_rules(&self.engine, &name, &code)?;
+        warn_if_outdated(&code);
+        if compiled.can_return_schema {
+            code = self.append_schema(name, code).await?;
+        }
+        let directory = module.directory();
+        Ok(Build {
+            code: code.into(),
+            clients: settings.clients.iter().map(|client| directory.join(client)).collect(),
+            worker: settings.worker.map(|worker| directory.join(worker)),
+        })
+    }
+
+    /// Runs the module to get its schema, and returns the module with that schema.
+    async fn append_schema(&self, name: PathBuf, code: Vec<u8>) -> Result<Vec<u8>> {
+        let engine = Arc::clone(&self.engine);
+        let append = move || {
+            let json = schema::ask_module(&engine, &name, &code)?;
+            schema::append(&name, &code, &json)
+        };
+        blocking(append).await
+    }
+
+    /// Compiles the crate with the code for its schema. If only that code has errors, compiles it again without.
+    async fn compile(&self, module: &ModuleCrate, profile: Profile) -> Result<CompiledCrate> {
         let feature = module.schema_feature();
         let run = self.run_cargo(module, module.cargo(profile, feature.as_deref())).await?;
         if let Some(file) = run.file {
-            return Ok((file, feature.is_some()));
+            return Ok(CompiledCrate { file, can_return_schema: feature.is_some() });
         }
         if feature.is_none() || run.has_other_error {
             return Err(module.build_failed());
@@ -75,7 +136,7 @@ impl RustProject {
         let run = self.run_cargo(module, module.cargo(profile, None)).await?;
         let file = run.file.ok_or_else(|| module.build_failed())?;
         eprintln!("{NO_SCHEMA}");
-        Ok((file, false))
+        Ok(CompiledCrate { file, can_return_schema: false })
     }
 
     /// Prints the compiler's messages. Dropping the future ends cargo and its children.
@@ -92,7 +153,7 @@ impl RustProject {
                 Ok(Message::CompilerMessage(message)) => {
                     let text = message.message.rendered.unwrap_or_default();
                     let is_error = message.message.level == DiagnosticLevel::Error;
-                    run.has_other_error |= is_error && !text.contains("JsonSchema");
+                    run.has_other_error |= is_error && !text.contains(SCHEMA_TRAIT);
                     let _ = io::stderr().write_all(text.as_bytes());
                 }
                 Ok(message) => run.file = module.compiled_file(message).or(run.file),
@@ -100,54 +161,32 @@ impl RustProject {
             }
         }
         let status = group.0.wait().await.map_err(failed)?;
-        Ok(CargoRun { file: run.file.filter(|_| status.success()), ..run })
+        if !status.success() {
+            run.file = None;
+        }
+        Ok(run)
     }
 }
 
-impl Project for RustProject {
-    fn sources(&self) -> Sources {
-        Sources { paths: [&self.declared[..], &self.compiled].concat(), extensions: &["rs"] }
-    }
+fn read_settings(module: &ModuleCrate) -> Result<ProjectSettings> {
+    let table = &module.package.metadata["quorate"];
+    let settings = Option::<ProjectSettings>::deserialize(table).map_err(|error| {
+        CliError::input(format!("[package.metadata.quorate] of Cargo.toml: {error}")).hint(
+            "it may have the list `clients = [\"web/client.ts\", \"client.py\"]`, and `worker = \"worker/main.py\"`",
+        )
+    })?;
+    Ok(settings.unwrap_or_default())
+}
 
-    async fn build(&mut self) -> Result<Build> {
-        let args = self.args.clone();
-        let module = blocking(move || ModuleCrate::open(&args)).await?;
-        let directory = module.directory();
-        let paths = module.package.dependencies.iter().filter_map(|it| it.path.as_deref());
-        let crates = [directory, module.workspace()].into_iter();
-        self.declared = crates.chain(paths.map(AsRef::as_ref)).flat_map(crate_files).collect();
-        let settings = Option::<ProjectSettings>::deserialize(&module.package.metadata["quorate"]);
-        let settings = settings.map_err(|error| {
-            CliError::input(format!("[package.metadata.quorate] of Cargo.toml: {error}"))
-                .hint("it may have the list `clients = [\"web/client.ts\", \"client.py\"]`, and `worker = \"worker/main.py\"`")
-        })?;
-
-        let (mut file, mut has_schema) = self.compile(&module, Profile::Quick).await?;
-        self.compiled = files_read_for(&file);
-        self.compiled.retain(|path| !path.starts_with(module.target()));
-        let mut code = read_module(&file)?;
-        let verdict = self.engine.check(&code, &ModuleLimits::default());
-        if verdict.is_err_and(|rejection| rejection.code == "module-limit") {
-            eprintln!(
-                "the quick build exceeds a limit for modules; building with all optimisations"
-            );
-            (file, has_schema) = self.compile(&module, Profile::Release).await?;
-            code = read_module(&file)?;
+fn declared_files(module: &ModuleCrate) -> Vec<PathBuf> {
+    let mut files = crate_files(module.directory());
+    files.extend(crate_files(module.workspace()));
+    for dependency in &module.package.dependencies {
+        if let Some(path) = &dependency.path {
+            files.extend(crate_files(path.as_std_path()));
         }
-        let name = PathBuf::from(module.package.name.as_str());
-        check_rules(&self.engine, &name, &code)?;
-        crate::library::warn_if_outdated(&code);
-        if has_schema {
-            let engine = Arc::clone(&self.engine);
-            code = blocking(move || {
-                schema::append(&name, &code, &schema::ask_module(&engine, &name, &code)?)
-            })
-            .await?;
-        }
-        let ProjectSettings { clients, worker } = settings.unwrap_or_default();
-        let clients = clients.iter().map(|client| directory.join(client)).collect();
-        Ok(Build { code: code.into(), clients, worker: worker.map(|file| directory.join(file)) })
     }
+    files
 }
 
 fn crate_files(directory: &Path) -> Vec<PathBuf> {
@@ -158,6 +197,8 @@ fn crate_files(directory: &Path) -> Vec<PathBuf> {
 /// Returns the sources of a compiled file, from the rule for `make` that cargo writes beside it.
 fn files_read_for(compiled: &Path) -> Vec<PathBuf> {
     let rule = fs::read_to_string(compiled.with_extension("d")).unwrap_or_default();
+    // The rule is `TARGET: SOURCE SOURCE`. A space within a path is escaped, and is hidden as NUL during the split.
     let rule = rule.replace("\\ ", "\0");
-    rule.split_whitespace().skip(1).map(|path| path.replace('\0', " ").into()).collect()
+    let sources = rule.split_whitespace().skip(1);
+    sources.map(|path| path.replace('\0', " ").into()).collect()
 }

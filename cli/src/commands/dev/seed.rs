@@ -1,33 +1,34 @@
 //! `quorate dev --seed`: fills new data with the commands of a file.
+//!
+//! The seed is applied once, even across restarts. A marker directory records that it is still due. The marker is
+//! created together with new data, and deleted after the last command. It also holds the journal of the import, so an
+//! interrupted seed continues where it has stopped.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use super::{DevArgs, node_directory};
-use crate::commands::call::lines::Lines;
+use quorate_operator::Partitions;
+use quorate_operator::import::{CommandFile, ImportOptions, import};
+
+use super::plan::node_directory;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
+use crate::terminal::progress::ProgressBar;
 
 pub(super) struct Seed<'a> {
+    /// `None` without `--seed`. All methods then do nothing.
     file: Option<&'a Path>,
-    /// Exists while the data lacks a part of the seed, and has the journal of the import.
-    directory: PathBuf,
+    marker: PathBuf,
 }
 
 impl<'a> Seed<'a> {
-    /// Checks the file. Call this before a node starts.
-    pub(super) fn new(args: &'a DevArgs, data: &Path) -> Result<Self> {
-        let seed = Self { file: args.seed.as_deref(), directory: data.join("unfinished-seed") };
-        if let Some(file) = seed.file {
-            // Standard input has the orders for the nodes, and a pipe cannot be read again.
-            if !file.is_file() {
-                return Err(CliError::input(format!(
-                    "--seed needs a file, and {} is none",
-                    file.display()
-                )));
-            }
-            Lines::read(file, false)?;
+    /// Checks the file, and finds out whether the cluster with the directory `data` is new. So call this before a
+    /// node starts.
+    pub(super) fn new(file: Option<&'a Path>, data: &Path) -> Result<Self> {
+        if let Some(file) = file {
+            check_file(file)?;
         }
+        let seed = Self { file, marker: data.join("unfinished-seed") };
         if !node_directory(data, 1).exists() {
             seed.mark_data_as_new()?;
         }
@@ -35,22 +36,44 @@ impl<'a> Seed<'a> {
     }
 
     pub(super) fn mark_data_as_new(&self) -> Result<()> {
-        let created = self.file.map(|_| fs::create_dir_all(&self.directory)).transpose();
-        created.map(drop).map_err(|error| self.unwritable(&error))
+        if self.file.is_none() {
+            return Ok(());
+        }
+        fs::create_dir_all(&self.marker).map_err(|error| self.unwritable(&error))
     }
 
     /// Sends the commands that new data still lacks. Cancel-safe.
-    pub(super) async fn apply(&self, options: &GlobalArgs) -> Result<()> {
-        let Some(file) = self.file.filter(|_| self.directory.exists()) else { return Ok(()) };
-        let lines = Lines::read(file, false)?;
-        let output = Box::pin(lines.import(None, Some(&self.directory), options)).await.map_err(|error| {
-            error.hint("correct this; the next start or deployment continues the seed, and new data begins it again")
+    pub(super) async fn apply(&self, partitions: &Partitions, options: &GlobalArgs) -> Result<()> {
+        let Some(file) = self.file else { return Ok(()) };
+        if !self.marker.exists() {
+            return Ok(());
+        }
+        let commands = CommandFile::open(file)?;
+        let import_options =
+            ImportOptions { journal_directory: Some(self.marker.clone()), ..Default::default() };
+        let progress = ProgressBar::new(options);
+        let result = Box::pin(import(&commands, &import_options, partitions, &progress)).await;
+        let imported = result.map_err(|error| {
+            error.hint(
+                "correct this; the next start or deployment continues the seed, and new data begins it again",
+            )
         })?;
-        eprintln!("seed   applied {} commands of {}", output.applied, file.display());
-        fs::remove_dir_all(&self.directory).map_err(|error| self.unwritable(&error))
+        eprintln!("seed   applied {} commands of {}", imported.applied, file.display());
+        fs::remove_dir_all(&self.marker).map_err(|error| self.unwritable(&error))
     }
 
-    fn unwritable(&self, error: &std::io::Error) -> CliError {
-        CliError::host(format!("cannot write to {}: {error}", self.directory.display()))
+    fn unwritable(&self, error: &io::Error) -> CliError {
+        CliError::host(format!("cannot write to {}: {error}", self.marker.display()))
     }
+}
+
+/// Fails unless this is a regular file with JSON in each line.
+fn check_file(file: &Path) -> Result<()> {
+    // Standard input has the orders for the nodes, and a pipe cannot be read a second time.
+    if !file.is_file() {
+        let text = format!("--seed needs a file, and {} is not one", file.display());
+        return Err(CliError::input(text));
+    }
+    CommandFile::open(file)?;
+    Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::sleep;
 
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a change after which an editor has finished saving.
 const QUIET_TIME: Duration = Duration::from_millis(40);
 /// The clock of file systems is behind by up to this time.
@@ -51,7 +51,9 @@ impl Stamp {
 impl Sources {
     pub(super) fn state(&self) -> SourceState {
         let mut state = SourceState { files: BTreeMap::new(), time: SystemTime::now() };
-        self.paths.iter().for_each(|path| self.add(path, &mut state.files));
+        for path in &self.paths {
+            self.add(path, &mut state.files);
+        }
         state
     }
 
@@ -62,8 +64,12 @@ impl Sources {
             return;
         }
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-            let (path, name) = (entry.path(), entry.file_name());
-            let is_source = self.extensions.iter().any(|it| path.extension() == Some(it.as_ref()));
+            let path = entry.path();
+            let name = entry.file_name();
+            let is_source = self
+                .extensions
+                .iter()
+                .any(|extension| path.extension() == Some(extension.as_ref()));
             // This is false for a link, which could lead in a circle.
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             let is_skipped = name.as_encoded_bytes().starts_with(b".")
@@ -74,7 +80,7 @@ impl Sources {
         }
     }
 
-    /// Returns true if a file was saved or deleted since `before`. The paths may have been others then.
+    /// Returns true if a file was saved or deleted since `before`. The list of paths may have changed since then.
     pub(super) fn have_changed(&self, before: &SourceState) -> bool {
         let now = self.state();
         let is_gone = |path: &PathBuf| !now.files.contains_key(path) && !path.exists();
@@ -84,7 +90,7 @@ impl Sources {
     /// Waits until a file was saved since `before`. Cancel-safe.
     pub(super) async fn wait_for_change(&self, before: &SourceState) {
         while !self.have_changed(before) {
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -100,8 +106,10 @@ impl Sources {
             state = self.state();
         }
         // A renamed file keeps its old time, and the compiler would take it for unchanged.
-        for (path, _) in state.saved_since(before).filter(|(_, it)| it.modified < before.time) {
-            let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+        for (path, stamp) in state.saved_since(before) {
+            if stamp.modified < before.time {
+                let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+            }
         }
         self.state()
     }

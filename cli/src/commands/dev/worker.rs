@@ -1,150 +1,185 @@
-//! Runs the worker of a project, shows its output, and restarts it when one of its files is saved.
+//! Runs the worker of a project, and shows its output. A worker is a client program that does the module's jobs.
+//!
+//! Each cluster has its own worker process, which first starts after a build that names a worker has been deployed.
+//! It is restarted when one of its files is saved, or when a build names different files. A worker that ends by itself
+//! stays stopped until then.
 
 use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use quorate_operator::escape::one_line;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use super::layout::ClusterPlan;
+use super::build::Build;
+use super::plan::ClusterPlan;
 use super::sources::Sources;
-use super::watch::Build;
 use crate::error::Result;
-use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::print;
 use crate::typescript::NODE;
 
 /// Time for a worker to finish its jobs after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// In the directory of a worker, files with these extensions are watched.
 const EXTENSIONS: &[&str] = &["ts", "mts", "js", "mjs", "py", "rs", "sh"];
-/// Node.js 20 cannot run TypeScript, so the esbuild of the project converts it.
+/// Node.js 20 cannot run TypeScript, so this script converts it with the project's esbuild.
 const BUNDLE_AND_RUN: &str = include_str!("worker.cjs");
 
-/// The main file of the worker, followed by the generated clients. Empty without a worker.
-#[derive(Default)]
-pub(super) struct WorkerFiles(watch::Sender<Vec<PathBuf>>);
+#[derive(Clone, PartialEq, Eq)]
+struct WorkerFiles {
+    main: PathBuf,
+    /// The generated clients, which the worker may import.
+    clients: Vec<PathBuf>,
+}
 
 impl WorkerFiles {
-    pub(super) fn set(&self, Build { worker, clients, .. }: &Build) {
-        let files: Vec<_> =
-            worker.iter().flat_map(|main| [main].into_iter().chain(clients)).cloned().collect();
-        self.0.send_if_modified(|old| std::mem::replace(old, files.clone()) != files);
+    /// Returns the files whose change restarts the worker: the main file, its directory, and the clients.
+    fn sources(&self) -> Sources {
+        let mut paths = vec![self.main.clone()];
+        paths.extend_from_slice(&self.clients);
+        // The leading dot gives a bare file name a directory.
+        if let Some(directory) = Path::new(".").join(&self.main).parent() {
+            paths.push(directory.to_owned());
+        }
+        Sources { paths, extensions: EXTENSIONS }
+    }
+}
+
+/// Tells the workers of one service which program the deployed build names, if any.
+#[derive(Default)]
+pub(super) struct WorkerProgram(watch::Sender<Option<WorkerFiles>>);
+
+impl WorkerProgram {
+    /// Restarts the workers if `build` names different files from the last build.
+    pub(super) fn update(&self, build: &Build) {
+        let files =
+            build.worker.clone().map(|main| WorkerFiles { main, clients: build.clients.clone() });
+        let is_changed = *self.0.borrow() != files;
+        if is_changed {
+            self.0.send_replace(files);
+        }
     }
 }
 
 /// The worker of one cluster.
-pub(super) struct Worker {
-    directory: PathBuf,
-    prefix: String,
-    environment: [(&'static str, String); 2],
-    /// The process, and the group that it leads.
-    running: Option<(Child, Option<Pid>)>,
+pub(super) struct Worker<'a> {
+    plan: &'a ClusterPlan,
+    program: &'a WorkerProgram,
+    process: Option<WorkerProcess>,
 }
 
-impl Worker {
-    pub(super) fn new(
-        ClusterPlan { args, prefix, .. }: &ClusterPlan,
-        options: &GlobalArgs,
-    ) -> Self {
-        let url = format!("http://{}", args.http_address(1));
-        let endpoints = options.endpoints().join(",");
-        Self {
-            directory: args.project().to_owned(),
-            prefix: prefix.clone(),
-            environment: [("QUORATE_URL", url), ("QUORATE_ENDPOINTS", endpoints)],
-            running: None,
-        }
+struct WorkerProcess {
+    child: Child,
+    /// The process group that the child leads. It is kept here because `Child` forgets its id when it ends, while its
+    /// own children may live on.
+    group: Option<Pid>,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(plan: &'a ClusterPlan, program: &'a WorkerProgram) -> Self {
+        Self { plan, program, process: None }
     }
 
-    /// Returns only if the output is closed. Cancel-safe, and [`Self::stop`] must follow.
-    pub(super) async fn keep_running(&mut self, files: &WorkerFiles) -> Result<()> {
-        let mut files = files.0.subscribe();
+    /// Starts and restarts the worker. Returns only if the output is closed. Call [`Self::stop`] after dropping the
+    /// future.
+    pub(super) async fn keep_running(&mut self) -> Result<()> {
+        let mut program = self.program.0.subscribe();
         loop {
-            let mut paths = files.borrow_and_update().clone();
-            let main = paths.first().map(|main| Path::new(".").join(main));
-            paths.extend(main.as_deref().and_then(Path::parent).map(Path::to_owned));
-            let sources = Sources { paths, extensions: EXTENSIONS };
-            let started = sources.state();
+            let files = program.borrow_and_update().clone();
+            let Some(files) = files else {
+                // This cannot fail, because `self.program` is the sender.
+                let _ = program.changed().await;
+                continue;
+            };
+            let sources = files.sources();
+            let state_at_start = sources.state();
             tokio::select! {
-                Err(error) = self.run(main.as_deref()) => return Err(error),
-                () = sources.wait_for_change(&started) => drop(sources.settle(&started).await),
-                _ = files.changed() => {}
+                Err(error) = self.run_once(&files.main) => return Err(error),
+                () = sources.wait_for_change(&state_at_start) => {
+                    sources.settle(&state_at_start).await;
+                }
+                _ = program.changed() => {}
             }
             self.stop().await;
         }
     }
 
-    /// Returns only if the output is closed.
-    async fn run(&mut self, main: Option<&Path>) -> Result<()> {
-        let Some(main) = main else { return pending().await };
+    /// Runs the worker until it ends, reports that, and then waits forever. Returns only if the output is closed.
+    async fn run_once(&mut self, main: &Path) -> Result<()> {
         let name = main.strip_prefix(".").unwrap_or(main).display();
-        let prefix = self.prefix.clone();
+        let prefix = self.plan.prefix.clone();
         print(&format!("{prefix}starting the worker {name}"))?;
-        let ended = async { self.start(main)?.wait().await };
-        match ended.await {
-            Ok(status) => {
-                eprintln!("{prefix}the worker has ended ({status}); waiting for a saved file")
-            }
-            Err(error) => {
-                eprintln!("{prefix}cannot run the worker {name}: {error}; waiting for a saved file")
-            }
-        }
+        let outcome = match self.start_and_wait(main).await {
+            Ok(status) => format!("the worker has ended ({status})"),
+            Err(error) => format!("cannot run the worker {name}: {error}"),
+        };
+        eprintln!("{prefix}{outcome}; waiting for a saved file");
         self.stop().await;
         pending().await
     }
 
-    fn start(&mut self, main: &Path) -> io::Result<&mut Child> {
-        let (program, options) = match main.extension().and_then(|it| it.to_str()) {
-            Some("ts" | "mts") => (NODE, &["--enable-source-maps", "-e", BUNDLE_AND_RUN][..]),
-            Some("js" | "mjs") => (NODE, &[][..]),
-            Some("py") => ("python3", &["-u"][..]),
-            Some("sh") => ("sh", &[][..]),
-            _ => return Err(io::Error::other("its name must end with .ts, .js, .py or .sh")),
-        };
-        let mut child = Command::new(program)
-            .args(options)
+    async fn start_and_wait(&mut self, main: &Path) -> io::Result<ExitStatus> {
+        let mut child = interpreter_for(main)?
             .arg(std::path::absolute(main)?)
-            .current_dir(&self.directory)
+            .current_dir(&self.plan.project)
+            // The worker must reach this cluster, whatever the user's shell has chosen.
             .env_remove("QUORATE_SERVICE")
-            .envs(self.environment.clone())
+            .env("QUORATE_URL", self.plan.http_url())
+            .env("QUORATE_ENDPOINTS", self.plan.addresses().endpoint_list().join(","))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        tokio::spawn(print_lines(child.stdout.take(), self.prefix.clone()));
-        tokio::spawn(print_lines(child.stderr.take(), self.prefix.clone()));
+        tokio::spawn(print_lines(child.stdout.take(), self.plan.prefix.clone()));
+        tokio::spawn(print_lines(child.stderr.take(), self.plan.prefix.clone()));
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        Ok(&mut self.running.insert((child, group)).0)
+        let process = self.process.insert(WorkerProcess { child, group });
+        process.child.wait().await
     }
 
     /// Lets the worker finish its jobs, and then kills what is left of its processes.
     pub(super) async fn stop(&mut self) {
-        if let Some((child, Some(group))) = &mut self.running {
-            // Both fail if the processes have ended.
+        if let Some(WorkerProcess { child, group: Some(group) }) = &mut self.process {
+            // Sending a signal fails if all processes have already ended.
             let _ = kill_process_group(*group, Signal::TERM);
-            let _ = tokio::time::timeout(STOP_TIMEOUT, child.wait()).await;
+            let _ = timeout(STOP_TIMEOUT, child.wait()).await;
             let _ = kill_process_group(*group, Signal::KILL);
         }
-        self.running = None;
+        self.process = None;
+    }
+}
+
+/// Returns the command that runs a file with this extension. The caller appends the file.
+fn interpreter_for(main: &Path) -> io::Result<Command> {
+    let command = |program: &str, options: &[&str]| {
+        let mut command = Command::new(program);
+        command.args(options);
+        command
+    };
+    match main.extension().and_then(|extension| extension.to_str()) {
+        Some("ts" | "mts") => Ok(command(NODE, &["--enable-source-maps", "-e", BUNDLE_AND_RUN])),
+        Some("js" | "mjs") => Ok(command(NODE, &[])),
+        // Without `-u`, Python would buffer its output to a pipe.
+        Some("py") => Ok(command("python3", &["-u"])),
+        Some("sh") => Ok(command("sh", &[])),
+        _ => Err(io::Error::other("its name must end with .ts, .js, .py or .sh")),
     }
 }
 
 async fn print_lines(output: Option<impl AsyncRead + Unpin>, prefix: String) {
     let Some(output) = output else { return };
     let mut lines = BufReader::new(output).split(b'\n');
-    while let Ok(Some(line)) = lines.next_segment().await {
-        // The loop of `--watch` notices a closed output.
-        let _ = print(&format!(
-            "{prefix}worker {}",
-            one_line(String::from_utf8_lossy(&line).trim_end())
-        ));
+    while let Ok(Some(bytes)) = lines.next_segment().await {
+        let line = one_line(String::from_utf8_lossy(&bytes).trim_end());
+        // If the output is closed, the loop of `--watch` notices that and ends the command.
+        let _ = print(&format!("{prefix}worker {line}"));
     }
 }

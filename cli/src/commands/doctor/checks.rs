@@ -1,4 +1,4 @@
-//! Checks of this computer. They change and download nothing.
+//! Checks of this machine. They change and download nothing.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -197,7 +197,7 @@ mod tests {
     fn missing_data_directory_uses_the_disk_of_its_parent() {
         let dir = tempfile::tempdir().expect("a directory can be created");
         let check = check_disk(&dir.path().join("not/yet"));
-        let place = format!("at {}", dir.path().display());
-        assert!(check.found.ends_with(&place), "{check:?}");
+        let ending = format!("at {}", dir.path().display());
+        assert!(check.found.ends_with(&ending), "{check:?}");
     }
 }

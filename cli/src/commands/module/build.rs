@@ -2,9 +2,9 @@
 //!
 //! Only an admitted module is copied to `target/NAME.wasm`.
 //!
-//! A crate is compiled twice. The second build, with the feature `schema` of quorate-guest, can
-//! return the schema of the payloads. It becomes a section of the first one, which does not contain
-//! the code for that. If only the second build fails, the module has no schema.
+//! A crate is compiled twice. Only the second build has the feature `schema` of quorate-guest, with which it can
+//! return the schema of its payloads. That schema is appended to the first build as a custom section, so the deployed
+//! module does not carry the code that generates it. If only the second build fails, the module has no schema.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -17,7 +17,7 @@ use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::{AdmittedModule, admit, check_rules, engine, print_module};
 use crate::module_file::{read_module, relative, schema, write_atomically};
 use crate::options::GlobalArgs;
-use crate::typescript::{self, BuildScript};
+use crate::typescript::{self, BuildScope, BuildScript};
 
 pub(crate) const HELP: &str = "\
 The module is written to target/NAME.wasm. If a node would reject it, the exit code is 6.
@@ -34,12 +34,21 @@ Examples:
 
 pub(crate) fn run(args: &CrateArgs, options: &GlobalArgs) -> Result {
     if typescript::is_project(args) {
-        let module = BuildScript::run(&args.dir, false)?.main;
-        let module = module.ok_or_else(|| CliError::host("the build has no module"))?;
-        let file = args.dir.join(&module.target);
-        let admitted = admit_and_write(&file, &module.code)?;
-        return print_module(&relative(&file), &admitted, options);
+        build_typescript(&args.dir, options)
+    } else {
+        build_rust(args, options)
     }
+}
+
+fn build_typescript(directory: &Path, options: &GlobalArgs) -> Result {
+    let project = BuildScript::run(directory, BuildScope::Module)?;
+    let module = project.main.ok_or_else(typescript::no_module)?;
+    let file = directory.join(&module.target);
+    let admitted = admit_and_write(&file, &module.code)?;
+    print_module(&relative(&file), &admitted, options)
+}
+
+fn build_rust(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let module = ModuleCrate::open(args)?;
     let compiled = compile(&module, None)?;
     let mut code = read_module(&compiled)?;
@@ -75,7 +84,10 @@ fn compile(module: &ModuleCrate, feature: Option<&str>) -> Result<PathBuf> {
     cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
     let output =
         cargo.output().map_err(|error| CliError::host(format!("cannot run cargo: {error}")))?;
+    if !output.status.success() {
+        return Err(module.build_failed());
+    }
     let mut messages = Message::parse_stream(&output.stdout[..]).map_while(Result::ok);
     let file = messages.find_map(|message| module.compiled_file(message));
-    file.filter(|_| output.status.success()).ok_or_else(|| module.build_failed())
+    file.ok_or_else(|| module.build_failed())
 }

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::{admit, print_module};
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
@@ -23,19 +22,17 @@ pub(crate) struct ModuleCheckArgs {
 }
 
 pub(crate) fn run(args: &ModuleCheckArgs, options: &GlobalArgs) -> Result {
-    let mut errors: Option<CliError> = None;
+    let mut errors = Vec::new();
     for file in &args.files {
         match read_module(file).and_then(|code| admit(file, &code)) {
             Ok(module) => {
                 print_module(file, &module, options)?;
             }
-            Err(error) => {
-                errors = Some(match errors {
-                    Some(first) => first.and(error),
-                    None => error,
-                });
-            }
+            Err(error) => errors.push(error),
         }
     }
-    errors.map_or(Ok(Exit::OK), Err)
+    match errors.into_iter().reduce(CliError::and) {
+        Some(errors) => Err(errors),
+        None => Ok(Exit::OK),
+    }
 }

@@ -1,23 +1,21 @@
-//! `quorate module deploy`: uploads a module, and activates it.
-
-mod partitions;
+//! `quorate module deploy`: uploads a module, and activates it. `quorate_operator::deployment` has the steps.
 
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use quorate_admin_api::{DryRunReport, Mode, ModuleOverview};
-use quorate_core::stored_modules::hash_of;
+use quorate_admin_api::{DryRunReport, Mode};
+use quorate_operator::Cluster;
+use quorate_operator::deployment::{DeployedModule, Deployment, dry_run_problem};
+use quorate_schema::Place;
 
-use super::dry_run;
-use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
-use crate::client::place::set_place;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use super::activation::{ActivationArgs, format_deployed};
+use super::dry_run::format_report;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::read_module;
-use crate::options::GlobalArgs;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::print_result;
+use crate::options::{Format, GlobalArgs};
+use crate::terminal::dialog::TerminalDialog;
+use crate::terminal::output::{print, print_partitions, print_result};
 
 pub(crate) const HELP: &str = "\
 The module becomes active at one log index, when all nodes have compiled it. Clients stay connected.
@@ -63,7 +61,7 @@ pub(crate) struct ModuleDeployArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum DeployMode {
-    // Do not document the variants, as in `Format`.
+    // Do not document the variants: clap would then show the long help of every command.
     Auto,
     Install,
     Upgrade,
@@ -82,48 +80,90 @@ impl From<DeployMode> for Mode {
 }
 
 impl ModuleDeployArgs {
-    fn problem(&self, report: &DryRunReport) -> Option<CliError> {
-        dry_run::problem(report).filter(|it| self.dry_run || it.slug() != Slug::ModuleAnswersDiffer)
+    /// Returns the error with which a dry run ends. With only `--plan`, different answers are not an error.
+    fn problem_of(&self, report: &DryRunReport) -> Option<CliError> {
+        let problem = dry_run_problem(report)?;
+        let is_tolerated = !self.dry_run && problem.slug() == Slug::ModuleAnswersDiffer;
+        if is_tolerated { None } else { Some(problem) }
     }
 }
 
 pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result {
-    let clusters = options.clusters()?;
-    let deployment = Deployment::new(&args.activation, options)?;
+    let partitions = options.partitions()?;
+    let clusters = partitions.all()?;
+    let settings = args.activation.settings()?;
     let code = Bytes::from(read_module(&args.file)?);
-    if clusters.len() > 1 {
-        return Box::pin(partitions::deploy(&deployment, &code, args, &clusters, options)).await;
+    let dialog = TerminalDialog::new(options);
+    let deployment =
+        Deployment { code: &code, mode: args.mode.into(), settings: &settings, dialog: &dialog };
+    let is_dry_run = args.dry_run || args.plan;
+    match clusters[..] {
+        [cluster] if is_dry_run => dry_run(deployment, cluster, args, options).await,
+        [cluster] => {
+            let deployed = Box::pin(deployment.deploy(cluster)).await?;
+            print_result(&deployed, format_deployed, options)
+        }
+        _ if is_dry_run => dry_run_on_partitions(deployment, &clusters, args, options).await,
+        _ => deploy_to_partitions(deployment, &clusters, options).await,
     }
-    let mode = Mode::from(args.mode);
-    let place = partitions::check_place(&code, mode, options).await?;
-    let mut deployment = deployment.with_place(place.as_ref(), &code, mode).await?;
-    if args.dry_run || args.plan {
-        let report = dry_run::request(deployment, &code, mode).await?;
-        print_result(&report, dry_run::format_report, options)?;
-        return args.problem(&report).map_or(Ok(Exit::OK), Err);
-    }
-    let before = active_before(&mut deployment, &code).await?;
-    if mode == Mode::Reinstall && before.active != Some(hash_of(&code).to_string()) {
-        let active = before.history.last();
-        let active = active.map_or("the active module", |activation| &activation.name);
-        confirm(&format!("this deletes the data of {active}"), options)?;
-    }
-    let output = deployment.deploy(&code, mode, before.active).await?;
-    if let Some(place) = place {
-        set_place(options, &place).await?;
-    }
-    print_result(&output, DeployOutput::text, options)
 }
 
-/// Returns the modules of a cluster before the deployment of `code`.
-async fn active_before(deployment: &mut Deployment<'_>, code: &[u8]) -> Result<ModuleOverview> {
-    let before = deployment.overview().await?;
-    if before.active == Some(hash_of(code).to_string()) && before.migration.is_some() {
-        // Activating the active module would abort the migration. A script that deploys repeatedly
-        // must not do that.
-        let text = "the cluster is migrating its data to another module";
-        return Err(CliError::new(Exit::REFUSED, Slug::ModuleMigrating, text)
-            .hint("`quorate module rollback` aborts the migration and keeps the active module"));
+async fn dry_run(
+    deployment: Deployment<'_>,
+    cluster: &Cluster,
+    args: &ModuleDeployArgs,
+    options: &GlobalArgs,
+) -> Result {
+    let report = Box::pin(deployment.dry_run(cluster)).await?;
+    print_result(&report, format_report, options)?;
+    match args.problem_of(&report) {
+        Some(problem) => Err(problem),
+        None => Ok(Exit::OK),
     }
-    Ok(before)
+}
+
+/// Prints all reports, and then fails with the problems of all partitions.
+async fn dry_run_on_partitions(
+    deployment: Deployment<'_>,
+    partitions: &[&Cluster],
+    args: &ModuleDeployArgs,
+    options: &GlobalArgs,
+) -> Result {
+    let reports = Box::pin(deployment.dry_run_on_partitions(partitions)).await?;
+    let text = |number: u32, report: &DryRunReport| {
+        format!("partition {number}\n{}\n", format_report(report))
+    };
+    print_partitions(&reports, text, options)?;
+
+    let mut problems = Vec::new();
+    for (number, report) in (1..).zip(&reports) {
+        if let Some(problem) = args.problem_of(report) {
+            problems.push(problem.about(&format!("partition {number}")));
+        }
+    }
+    match problems.into_iter().reduce(CliError::and) {
+        Some(problems) => Err(problems),
+        None => Ok(Exit::OK),
+    }
+}
+
+/// Prints a line of text as each partition is done, or one JSON document at the end.
+async fn deploy_to_partitions(
+    deployment: Deployment<'_>,
+    partitions: &[&Cluster],
+    options: &GlobalArgs,
+) -> Result {
+    let print_done = |place: &Place, deployed: &DeployedModule| {
+        if options.output == Format::Text {
+            // The deployment goes on even if nobody reads the output.
+            let _ = print(&format!("{place}: {}", format_deployed(deployed)));
+        }
+    };
+    let results = Box::pin(deployment.deploy_to_partitions(partitions, print_done)).await?;
+    match options.output {
+        Format::Text => Ok(Exit::OK),
+        Format::Json => {
+            print_partitions(&results, |_, deployed| format_deployed(deployed), options)
+        }
+    }
 }

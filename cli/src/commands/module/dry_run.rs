@@ -1,106 +1,17 @@
-//! `quorate module deploy --dry-run`: tries a module on copies of the data.
+//! Formats the report of `quorate module deploy --dry-run`.
+//!
+//! The report has up to four parts: the module, its migration, the check that it can decode the stored values, and
+//! the replay of recent calls with both modules. `quorate_operator::deployment::dry_run_problem` judges it.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use quorate_admin_api::{
-    AnswerDifference, DataCheckReport, DryRunReport, MigrationOutcome, MigrationReport, Mode,
+    AnswerDifference, DataCheckReport, DryRunReport, MigrationOutcome, MigrationReport,
     ReplayReport, Transition,
 };
 
-use crate::client::admin_api::AdminClient;
-use crate::client::deployment::{Deployment, data_problem};
-use crate::client::leader::UnconfirmedPolicy;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
 use crate::terminal::output::{format_fields, short_hash};
 
-/// Additional time for the migration and the comparison, which have fixed limits.
-const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);
-
-/// Lets the leader try the module. The check of the data may take the time of `--wait`.
-pub(super) async fn request(
-    deployment: Deployment<'_>,
-    code: &Bytes,
-    mode: Mode,
-) -> Result<DryRunReport> {
-    let Deployment { mut leader, argument, args, .. } = deployment;
-    let post = async |admin: AdminClient| {
-        admin
-            .until(admin.deadline + OTHER_PARTS_TIME)
-            .dry_run(code, mode, &argument, args.wait)
-            .await
-    };
-    let mut report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
-        match error.slug() {
-            // The same exit code as for a failed migration.
-            Slug::ModuleName | Slug::ModuleNotEmpty | Slug::ModuleStateVersion => {
-                error.with_exit(Exit::MODULE_REJECTED)
-            }
-            _ => error,
-        }
-    })?;
-    if let Some(check) = &mut report.data_check {
-        check.accept(&args.accept);
-    }
-    Ok(report)
-}
-
-pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
-    let failed = report.migration.as_ref()?;
-    let MigrationOutcome::Failed(slug) = &failed.outcome else { return None };
-    let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
-    let exit = match slug {
-        Slug::ModuleDryRunUnfinished => Exit::REFUSED,
-        _ => Exit::MODULE_REJECTED,
-    };
-    let message = failed.message.clone().unwrap_or_default();
-    Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"))
-}
-
-/// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
-/// An incomplete check of the data is an error too.
-pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
-    if let Some(problem) = migration_problem(report) {
-        return Some(problem);
-    }
-    let check = report.data_check.as_ref();
-    if let Some(error) = check.and_then(|check| check.error.as_ref())
-        && report.transition == Transition::None
-    {
-        let text = format!("the data does not fit the active module: {error}");
-        let hint = "to repair an index, deploy a new build (docs/build/migrations.md, \"Find and repair an index\")";
-        return Some(
-            CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(hint),
-        );
-    }
-    if let Some(problem) = check.and_then(|check| data_problem("the new module", check)) {
-        return Some(problem);
-    }
-    if let Some(check) = check.filter(|check| !check.complete) {
-        let text = format!("there was only time to check {} of the stored values", check.values);
-        let error = CliError::new(Exit::REFUSED, Slug::ModuleDryRunUnfinished, text);
-        return Some(error.hint("give the check more time with --wait, at most 4m"));
-    }
-    let replay = report.replay.as_ref()?;
-    if let Some(index) = replay.diverged_at {
-        let text =
-            format!("the active module did not reproduce its own results, from entry {index} on");
-        return Some(
-            CliError::new(Exit::UNHEALTHY, Slug::StateHashMismatch, text)
-                .hint("compare the nodes with `quorate cluster hash`"),
-        );
-    }
-    let text = match replay.differing {
-        0 => return None,
-        1 => "the new module gives a different answer to a client".to_owned(),
-        count => format!("the new module gives {count} different answers to clients"),
-    };
-    Some(
-        CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text)
-            .hint("the cluster is unchanged; if you want these answers, deploy without --dry-run"),
-    )
-}
+/// The lines of the report, each with its label. A line with an empty label continues the one before it.
+type Fields = Vec<(&'static str, String)>;
 
 pub(super) fn format_report(report: &DryRunReport) -> String {
     let DryRunReport { name, version, state_version, bytes, chunks, chunks_missing, .. } = report;
@@ -117,11 +28,16 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
     ];
     if let Some(migration) = &report.migration {
         add_migration(migration, &mut fields);
-        if migration.outcome == MigrationOutcome::Success {
-            add_data_check(report.data_check.as_ref(), &mut fields);
+    }
+    match (&report.migration, &report.data_check) {
+        // A failed migration leaves no data to check.
+        (Some(migration), _) if migration.outcome != MigrationOutcome::Success => {}
+        (_, Some(check)) => add_data_check(check, &mut fields),
+        (Some(_), None) => {
+            let text = "not checked, because the module does not export quorate_check_data";
+            fields.push(("values", text.to_owned()));
         }
-    } else if report.data_check.is_some() {
-        add_data_check(report.data_check.as_ref(), &mut fields);
+        (None, None) => {}
     }
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);
@@ -141,7 +57,7 @@ fn describe_transition(transition: &Transition) -> &str {
     }
 }
 
-fn add_migration(migration: &MigrationReport, fields: &mut Vec<(&'static str, String)>) {
+fn add_migration(migration: &MigrationReport, fields: &mut Fields) {
     let MigrationReport { as_of, outcome, milliseconds, fuel, fuel_max, .. } = migration;
     let MigrationReport { keys_read, keys_written, keys_deleted, .. } = migration;
     let size = |keys: Option<u64>, bytes: Option<u64>| match (keys, bytes) {
@@ -159,30 +75,33 @@ fn add_migration(migration: &MigrationReport, fields: &mut Vec<(&'static str, St
     ]);
 }
 
-fn add_data_check(check: Option<&DataCheckReport>, fields: &mut Vec<(&'static str, String)>) {
-    let Some(DataCheckReport { values, error, unlisted, complete, changes, warnings, .. }) = check
-    else {
-        let text = "not checked, because the module does not export quorate_check_data";
-        fields.push(("values", text.to_owned()));
-        return;
-    };
+fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
+    let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
+    // If there are changes, the error is only their summary.
     let result = match error {
         Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
         _ => format!("{values} can be read by the new module; there was no time for the others"),
     };
     fields.push(("values", result));
-    fields.extend(changes.iter().map(|change| ("", format!("NOT KEPT: {change}"))));
-    fields.extend(warnings.iter().map(|warning| ("", warning.clone())));
+    for change in changes {
+        fields.push(("", format!("NOT KEPT: {change}")));
+    }
+    for warning in warnings {
+        fields.push(("", warning.clone()));
+    }
     if !unlisted.is_empty() {
         let text = format!("not checked, because the module lacks them: {}", unlisted.join(", "));
         fields.push(("", text));
     }
 }
 
-fn add_replay(replay: &ReplayReport, fields: &mut Vec<(&'static str, String)>) {
+/// The leader replays the log since its last flush, and also repeats some earlier commands and queries. A pair such
+/// as `9000 -> 8000` has the figure of the active module, and then that of the new one.
+fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     let ReplayReport { from, to, entries, commands, repeated, queries, differing, .. } = replay;
-    if commands + repeated + queries + differing == 0 && replay.diverged_at.is_none() {
+    let is_empty = commands + repeated + queries + differing == 0;
+    if is_empty && replay.diverged_at.is_none() {
         let text = "NOTHING was compared, because there were no recent commands or queries";
         fields.push(("answers", text.to_owned()));
         return;
@@ -206,7 +125,8 @@ fn add_replay(replay: &ReplayReport, fields: &mut Vec<(&'static str, String)>) {
     fields.push(("answers", format!("{differing} differ")));
     add_differences(&replay.differences, *differing, fields);
     if replay.extended > 0 {
-        fields.push(("new fields", format!("in {} answers, which is no error", replay.extended)));
+        fields
+            .push(("new fields", format!("in {} answers, which is not an error", replay.extended)));
         add_differences(&replay.extensions, replay.extended, fields);
     }
     fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
@@ -215,11 +135,8 @@ fn add_replay(replay: &ReplayReport, fields: &mut Vec<(&'static str, String)>) {
     }
 }
 
-fn add_differences(
-    shown: &[AnswerDifference],
-    count: u64,
-    fields: &mut Vec<(&'static str, String)>,
-) {
+/// Adds the examples that the leader has sent, and says how many of the `count` differences they leave out.
+fn add_differences(shown: &[AnswerDifference], count: u64, fields: &mut Fields) {
     for AnswerDifference { to, was, would } in shown {
         fields.push(("", format!("{to}: {was} -> {would}")));
     }
@@ -231,7 +148,10 @@ fn add_differences(
 
 #[cfg(test)]
 mod tests {
+    use quorate_operator::deployment::dry_run_problem;
+
     use super::*;
+    use crate::error::{Exit, Slug};
 
     fn report() -> DryRunReport {
         DryRunReport {
@@ -298,30 +218,22 @@ mod tests {
         }
         let text = format_report(&report()) + "\n\n" + &format_report(&failing);
         insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });
-        let differing = problem(&report()).map(|error| (error.exit(), error.slug()));
-        assert_eq!(differing, Some((Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer)));
-        let failed = problem(&failing).map(|error| (error.exit(), error.slug()));
-        assert_eq!(failed, Some((Exit::MODULE_REJECTED, Slug::ModuleMigrationFailed)));
+
+        let differing = dry_run_problem(&report()).unwrap();
+        assert_eq!(differing.exit(), Exit::MODULE_REJECTED);
+        assert_eq!(differing.slug(), Slug::ModuleAnswersDiffer);
+        let failed = dry_run_problem(&failing).unwrap();
+        assert_eq!(failed.exit(), Exit::MODULE_REJECTED);
+        assert_eq!(failed.slug(), Slug::ModuleMigrationFailed);
     }
 
     #[test]
-    fn unreadable_data_is_an_error() {
+    fn unreadable_data_is_shown() {
         let mut unreadable = report();
         let error = "malformed state in \"users\": missing field `age`";
         unreadable.data_check =
             Some(DataCheckReport { error: Some(error.to_owned()), ..DataCheckReport::default() });
         assert!(format_report(&unreadable).contains(&format!("NOT READABLE: {error}")));
-        let found = problem(&unreadable).map(|error| (error.exit(), error.slug()));
-        assert_eq!(found, Some((Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable)));
-    }
-
-    #[test]
-    fn incomplete_data_check_is_an_error() {
-        let mut report = DryRunReport { replay: None, ..report() };
-        assert!(problem(&report).is_none(), "an unlisted collection is only a warning");
-        report.data_check = Some(DataCheckReport { values: 15, ..DataCheckReport::default() });
-        let found = problem(&report).map(|error| (error.exit(), error.slug()));
-        assert_eq!(found, Some((Exit::REFUSED, Slug::ModuleDryRunUnfinished)));
     }
 
     #[test]
@@ -329,7 +241,7 @@ mod tests {
         let mut untried = report();
         untried.replay = Some(ReplayReport::default());
         assert!(format_report(&untried).contains("NOTHING was compared"));
-        assert!(problem(&untried).is_none());
+        assert!(dry_run_problem(&untried).is_none());
     }
 
     #[test]
@@ -341,15 +253,6 @@ mod tests {
         }
         let text = format_report(&extended);
         assert!(text.contains("in 2 answers") && text.contains("1003:4"), "{text}");
-        assert!(problem(&extended).is_none());
-    }
-
-    #[test]
-    fn replay_with_another_hash_is_an_error() {
-        let mut diverged = report();
-        if let Some(replay) = &mut diverged.replay {
-            replay.diverged_at = Some(1100);
-        }
-        assert_eq!(problem(&diverged).map(|error| error.exit()), Some(Exit::UNHEALTHY));
+        assert!(dry_run_problem(&extended).is_none());
     }
 }

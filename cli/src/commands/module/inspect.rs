@@ -8,16 +8,16 @@ use clap::Args;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use quorate_core::stored_modules::hash_of;
 use quorate_engine::{Config, Engine, ModuleItem};
+use quorate_operator::escape::one_line;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::error::{CliError, Result};
+use crate::library::quickjs_version;
 use crate::module_file::admission::rejected;
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::print_result;
-use crate::typescript::quickjs_version;
 
 pub(crate) const HELP: &str = "\
 Examples:

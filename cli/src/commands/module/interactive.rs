@@ -1,5 +1,8 @@
-//! `quorate module run --interactive`: lets a program control simulations. It sends a step in each
-//! line of standard input, and gets a line of JSON for it. `guest-js/sdk/` has the other side.
+//! `quorate module run --interactive`: lets another program control simulations of a module.
+//!
+//! The simulator is written in Rust, so the tests of a module in TypeScript start this command to use it. They send
+//! one step as JSON in each line of standard input, and get one line of JSON in return. Several simulations can run
+//! at once. `guest-js/sdk/` has the other side.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +18,19 @@ use quorate_sim::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::reusing_engine;
 use crate::module_file::read_module;
 use crate::terminal::output::print_json;
 
+/// The simulator describes a trap by its functions, as in `in function 17, called by function 4` if they have no
+/// names. Its public type `Trapped` has only this string, and no field that says whether it has names.
+const UNNAMED_BACKTRACE: &str = "in function ";
+/// The simulator writes a refusal as `refused: SLUG`, which is also the format of scripts. It does not export the
+/// slug alone.
+const REFUSAL_PREFIX: &str = "refused: ";
+
+/// One line of the input.
 #[derive(Debug, Deserialize)]
 struct StepRequest {
     /// Number of the simulation, which the program chooses.
@@ -50,6 +60,7 @@ enum Step {
     Timers,
 }
 
+/// The settings of a new simulation.
 #[derive(Debug, Deserialize)]
 struct Start {
     module: Option<PathBuf>,
@@ -68,6 +79,26 @@ struct Message {
     user: Option<Value>,
 }
 
+/// The sender of a [`Message`].
+enum Caller {
+    Client,
+    User(User),
+    Visitor,
+}
+
+impl Caller {
+    fn of(message: &Message) -> StepResult<Self> {
+        match &message.user {
+            None => Ok(Self::Client),
+            Some(user) if user == "visitor" => Ok(Self::Visitor),
+            Some(user) => User::from_json(&user.to_string())
+                .map(Self::User)
+                .map_err(|why| Outcome::Problem(format!("invalid user: {why}"))),
+        }
+    }
+}
+
+/// The id of a session, which is hexadecimal in JSON.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(try_from = "String")]
 struct SessionHex(SessionId);
@@ -82,6 +113,7 @@ impl TryFrom<String> for SessionHex {
     }
 }
 
+/// One line of the output.
 #[derive(Debug, Serialize)]
 struct StepAnswer {
     #[serde(flatten)]
@@ -91,6 +123,12 @@ struct StepAnswer {
     fuel: u64,
     /// The module's log lines since the last answer.
     logs: Vec<Value>,
+}
+
+impl StepAnswer {
+    fn without_simulation(outcome: Outcome) -> Self {
+        Self { outcome, time: 0, fuel: 0, logs: Vec::new() }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -115,6 +153,9 @@ enum Outcome {
 }
 
 /// The error is any outcome but `Ok`.
+///
+/// Many methods of the simulator return two nested results: a [`Problem`] ends the simulation, and a [`Failure`] only
+/// the operation. Both convert to an outcome, hence the `??` in this file.
 type StepResult<T = Value> = Result<T, Outcome>;
 
 impl From<Failure> for Outcome {
@@ -126,10 +167,10 @@ impl From<Failure> for Outcome {
             },
             Failure::Trap(trapped) => Self::Trap {
                 name: trapped.trap.slug(),
-                // The numbers of the functions of QuickJS tell an author nothing.
-                detail: trapped.detail.filter(|detail| !detail.starts_with("in function ")),
+                // The functions of QuickJS have only numbers, which tell an author nothing.
+                detail: trapped.detail.filter(|detail| !detail.starts_with(UNNAMED_BACKTRACE)),
             },
-            other => Self::Refused(other.to_string().trim_start_matches("refused: ").to_owned()),
+            other => Self::Refused(other.to_string().trim_start_matches(REFUSAL_PREFIX).to_owned()),
         }
     }
 }
@@ -165,7 +206,7 @@ impl From<CliError> for Outcome {
     }
 }
 
-/// `module` is the file for simulations that name no other one.
+/// Answers steps until the input ends.
 pub(super) fn run(module: &Path) -> Result {
     let mut simulations =
         Simulations { module, engine: reusing_engine()?, running: BTreeMap::new() };
@@ -177,8 +218,10 @@ pub(super) fn run(module: &Path) -> Result {
 }
 
 struct Simulations<'a> {
+    /// The file for simulations that name no other one.
     module: &'a Path,
     engine: Arc<Engine>,
+    /// By the numbers that the other program has chosen.
     running: BTreeMap<u64, Simulation>,
 }
 
@@ -192,23 +235,20 @@ struct Simulation {
 
 impl Simulations<'_> {
     fn answer(&mut self, line: &str) -> StepAnswer {
-        let (result, simulation) = match serde_json::from_str(line) {
-            Ok(StepRequest { sim, step }) => (self.run(sim, step), self.running.get_mut(&sim)),
-            Err(error) => (Err(Outcome::Problem(format!("invalid step: {error}"))), None),
+        let request: StepRequest = match serde_json::from_str(line) {
+            Ok(request) => request,
+            Err(error) => {
+                let outcome = Outcome::Problem(format!("invalid step: {error}"));
+                return StepAnswer::without_simulation(outcome);
+            }
         };
-        let outcome = result.map_or_else(|outcome| outcome, Outcome::Ok);
-        let Some(Simulation { machine, logs_sent, message_fuel }) = simulation else {
-            return StepAnswer { outcome, time: 0, fuel: 0, logs: Vec::new() };
+        let outcome = match self.run(request.sim, request.step) {
+            Ok(value) => Outcome::Ok(value),
+            Err(outcome) => outcome,
         };
-        let logs = &machine.logged()[std::mem::replace(logs_sent, machine.logged().len())..];
-        let logs = logs.iter().map(
-            |(level, text)| json!({ "level": format!("{level:?}").to_lowercase(), "text": text }),
-        );
-        StepAnswer {
-            outcome,
-            time: machine.time().as_micros(),
-            fuel: message_fuel.take().unwrap_or_else(|| machine.fuel().latest),
-            logs: logs.collect(),
+        match self.running.get_mut(&request.sim) {
+            Some(simulation) => simulation.answer(outcome),
+            None => StepAnswer::without_simulation(outcome),
         }
     }
 
@@ -241,6 +281,22 @@ impl Simulations<'_> {
 }
 
 impl Simulation {
+    /// Adds the time, the fuel and the new log lines to the outcome of a step.
+    fn answer(&mut self, outcome: Outcome) -> StepAnswer {
+        let logged = self.machine.logged();
+        let mut logs = Vec::new();
+        for (level, text) in &logged[self.logs_sent..] {
+            let level = format!("{level:?}").to_lowercase();
+            logs.push(json!({ "level": level, "text": text }));
+        }
+        self.logs_sent = logged.len();
+        let fuel = match self.message_fuel.take() {
+            Some(fuel) => fuel,
+            None => self.machine.fuel().latest,
+        };
+        StepAnswer { outcome, time: self.machine.time().as_micros(), fuel, logs }
+    }
+
     fn run(&mut self, step: Step) -> StepResult {
         let machine = &mut self.machine;
         match step {
@@ -249,7 +305,9 @@ impl Simulation {
             Step::Query(message) => self.send(&message, PayloadKind::Query),
             Step::Advance { milliseconds } => self.advance(Duration::from_millis(milliseconds)),
             Step::Upgrade { module, argument, accept } => {
-                accept.iter().flatten().for_each(|place| machine.accept_change(place));
+                for field_path in accept.unwrap_or_default() {
+                    machine.accept_change(&field_path);
+                }
                 machine.upgrade(&read_module(&module)?, argument.unwrap_or_default().as_bytes())?;
                 Ok(Value::Null)
             }
@@ -264,57 +322,71 @@ impl Simulation {
             Step::Disconnect { session } => done(machine.disconnect(session.0)),
             Step::Reconnect { session } => done(machine.reconnect(session.0)),
             Step::Acknowledge { session, id } => done(machine.acknowledge(session.0, id)),
-            Step::Requests { session } => {
-                let requests = machine.requests(session.0)?.into_iter().map(|request| {
-                    let payload =
-                        machine.payload_to_json(PayloadKind::Request, &request.payload)??;
-                    Ok(json!({ "id": request.id, "payload": payload }))
-                });
-                requests.collect()
-            }
-            Step::Data => {
-                let entries = machine.data().into_iter();
-                Ok(entries
-                    .map(|(key, value)| json!([hex::encode(key), hex::encode(value)]))
-                    .collect())
-            }
-            Step::Timers => {
-                let timers = machine.timers()?.into_iter();
-                let timer = |(due, key): (Timestamp, Vec<u8>)| json!({ "due": due.as_micros(), "key": hex::encode(key) });
-                Ok(timers.map(timer).collect())
-            }
+            Step::Requests { session } => self.requests(session.0),
+            Step::Data => Ok(self.data()),
+            Step::Timers => self.timers(),
         }
+    }
+
+    /// Lists the requests that a session has not acknowledged.
+    fn requests(&mut self, session: SessionId) -> StepResult {
+        let mut requests = Vec::new();
+        for request in self.machine.requests(session)? {
+            let payload =
+                self.machine.payload_to_json(PayloadKind::Request, &request.payload)??;
+            requests.push(json!({ "id": request.id, "payload": payload }));
+        }
+        Ok(Value::Array(requests))
+    }
+
+    /// Lists the module's data as pairs of a key and a value, both in hexadecimal.
+    fn data(&self) -> Value {
+        let entries = self.machine.data().into_iter();
+        entries.map(|(key, value)| json!([hex::encode(key), hex::encode(value)])).collect()
+    }
+
+    fn timers(&self) -> StepResult {
+        let mut timers = Vec::new();
+        for (due, key) in self.machine.timers()? {
+            timers.push(json!({ "due": due.as_micros(), "key": hex::encode(key) }));
+        }
+        Ok(Value::Array(timers))
     }
 
     /// Sends a command or query as the HTTP API does: the module converts it from and to JSON.
     fn send(&mut self, message: &Message, kind: PayloadKind) -> StepResult {
+        let caller = Caller::of(message)?;
+        let session = message.session.map(|session| session.0);
         let machine = &mut self.machine;
-        let is_visitor = message.user.as_ref().is_some_and(|user| user == "visitor");
-        let user = message.user.as_ref().filter(|_| !is_visitor);
-        let user = user.map(|user| User::from_json(&user.to_string()));
-        let user =
-            user.transpose().map_err(|why| Outcome::Problem(format!("invalid user: {why}")))?;
         let payload = machine.payload_from_json(kind, &message.payload)??;
+        if matches!(caller, Caller::User(_)) && session.is_some() {
+            return Err(Outcome::Problem("a user has no session".to_owned()));
+        }
         let is_command = kind == PayloadKind::Command;
-        let result = match (user, message.session.map(|session| session.0)) {
-            _ if is_visitor && is_command => Ok(Err(Failure::forbidden())),
-            _ if is_visitor => machine.query_as_visitor(&payload),
-            (Some(_), Some(_)) => return Err(Outcome::Problem("a user has no session".to_owned())),
-            (Some(user), None) if is_command => machine.command_as(&user, &payload),
-            (Some(user), None) => machine.query_as(&user, &payload),
-            (None, Some(session)) if is_command => machine.command(session, &payload),
-            (None, None) if is_command => machine.command_without_session(&payload),
-            (None, session) => machine.query(session, &payload),
+        let result = if is_command {
+            match (caller, session) {
+                (Caller::Visitor, _) => Ok(Err(Failure::forbidden())),
+                (Caller::User(user), _) => machine.command_as(&user, &payload),
+                (Caller::Client, Some(session)) => machine.command(session, &payload),
+                (Caller::Client, None) => machine.command_without_session(&payload),
+            }
+        } else {
+            match caller {
+                Caller::Visitor => machine.query_as_visitor(&payload),
+                Caller::User(user) => machine.query_as(&user, &payload),
+                Caller::Client => machine.query(session, &payload),
+            }
         };
         self.message_fuel = Some(machine.fuel().latest);
-        let kind = if is_command { PayloadKind::Response } else { PayloadKind::Answer };
-        Ok(machine.payload_to_json(kind, &result??)??.into())
+        let reply = result??;
+        let reply_kind = if is_command { PayloadKind::Response } else { PayloadKind::Answer };
+        Ok(machine.payload_to_json(reply_kind, &reply)??.into())
     }
 
     fn advance(&mut self, duration: Duration) -> StepResult {
         let failed_before = self.machine.failed_hooks().len();
         let advanced = self.machine.advance(duration);
-        // A timer that fails is repeated, so this is also the cause of endless timers.
+        // A failed timer is retried, so its failure is also the cause if the simulator reports endless timers.
         if let Some(failed) = self.machine.failed_hooks().get(failed_before) {
             return Err(Outcome::Problem(format!("{} failed: {}", failed.hook, failed.failure)));
         }
@@ -323,6 +395,7 @@ impl Simulation {
     }
 }
 
+/// Converts the result of a step that returns no value.
 fn done(result: SimResult<()>) -> StepResult {
     result??;
     Ok(Value::Null)

@@ -1,13 +1,13 @@
 //! `quorate module list`: the active module, earlier ones, and other stored modules.
 
-use quorate_admin_api::{KeptModule, ModuleActivation, ModuleOverview, TableActivity};
-use tokio::time::Instant;
+use std::collections::BTreeSet;
 
-use crate::client::deployment_progress::step_of;
-use crate::client::topology::discover;
+use quorate_admin_api::{KeptModule, ModuleActivation, ModuleOverview, TableActivity};
+use quorate_operator::deployment::describe_step;
+use quorate_operator::escape::one_line;
+
 use crate::error::Result;
 use crate::options::GlobalArgs;
-use crate::terminal::escape::one_line;
 use crate::terminal::output::{format_table, print_result, short_hash};
 
 pub(crate) const HELP: &str = "\
@@ -16,32 +16,18 @@ Examples:
   quorate module list -o json";
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
+    let cluster = options.cluster()?;
+    let overview = cluster.ask_any(async |node| node.modules().await).await?;
     print_result(&overview, format_overview, options)
 }
 
-/// Formats a row for each module that was active, newest first, and then one for each other stored
-/// module.
+/// Formats the table of modules, followed by a paragraph for each kind of work in progress, and the last failure.
 fn format_overview(overview: &ModuleOverview) -> String {
-    let mut listed: Vec<&str> = Vec::new();
-    let mut rows = Vec::new();
-    for activation in overview.history.iter().rev() {
-        if !listed.contains(&&*activation.hash) {
-            listed.push(&activation.hash);
-            rows.push(activation_row(overview, activation));
-        }
-    }
-    for stored in overview.kept.iter().filter(|stored| !listed.contains(&&*stored.hash)) {
-        rows.push(never_active_row(stored));
-    }
-    let header = ["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE"];
-    let mut text = format_table(&header, rows);
+    let mut text = format_modules(overview);
     if let Some(migration) = &overview.migration {
         let hash = short_hash(&migration.hash);
         let action = if migration.undoing { "undoing a migration" } else { "migrating the data" };
-        text += &format!("\n\n{action} to {hash}, {}; commands wait", step_of(migration));
+        text += &format!("\n\n{action} to {hash}, {}; commands wait", describe_step(migration));
     }
     if let Some(check) = &overview.check {
         text += &format!("\n\nchecking {}, {check}", short_hash(&check.hash));
@@ -51,27 +37,49 @@ fn format_overview(overview: &ModuleOverview) -> String {
         text += &format!("\n\nin the background:\n  {}", lines.join("\n  "));
     }
     if let Some(failed) = overview.refused.last() {
-        let (hash, index) = (short_hash(&failed.hash), failed.index);
-        text += &format!("\n\nlast failure: {hash} at entry {index}: {}", failed.message);
+        let hash = short_hash(&failed.hash);
+        text += &format!("\n\nlast failure: {hash} at entry {}: {}", failed.index, failed.message);
     }
     text
 }
 
-fn background_lines(TableActivity { table, work, duplicates }: &TableActivity) -> Vec<String> {
-    let work = work.iter().map(|work| {
-        let failure = if work.failing { "; STUCK, see `quorate module logs`" } else { "" };
-        format!("{table}: {work}{failure}")
-    });
-    let duplicates = duplicates.iter().map(|duplicate| {
-        let rows = duplicate.rows.join(" and ");
-        format!(
-            "{table}: the rows {rows} have the same field in the unique index {}",
-            duplicate.index
-        )
-    });
-    work.chain(duplicates).map(|line| one_line(&line)).collect()
+/// Formats a row for each module that was active, newest first, and then one for each other stored module.
+fn format_modules(overview: &ModuleOverview) -> String {
+    let mut listed_hashes = BTreeSet::new();
+    let mut rows = Vec::new();
+    for activation in overview.history.iter().rev() {
+        let is_new = listed_hashes.insert(&activation.hash);
+        if is_new {
+            rows.push(activation_row(overview, activation));
+        }
+    }
+    for stored in &overview.kept {
+        if !listed_hashes.contains(&stored.hash) {
+            rows.push(never_active_row(stored));
+        }
+    }
+    format_table(&["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE"], rows)
 }
 
+/// Describes the conversions of a table's rows, the filling of its indexes, and rows that a unique index refuses.
+fn background_lines(activity: &TableActivity) -> Vec<String> {
+    let table = &activity.table;
+    let mut lines: Vec<String> = Vec::new();
+    if let Some(work) = &activity.work {
+        let failure = if work.failing { "; STUCK, see `quorate module logs`" } else { "" };
+        lines.push(format!("{table}: {work}{failure}"));
+    }
+    for duplicate in &activity.duplicates {
+        let rows = duplicate.rows.join(" and ");
+        let index = &duplicate.index;
+        lines.push(format!(
+            "{table}: the rows {rows} have the same field in the unique index {index}"
+        ));
+    }
+    lines.iter().map(|line| one_line(line)).collect()
+}
+
+/// The first column marks the active module with `*`, and the previous one with `<`.
 fn activation_row(overview: &ModuleOverview, activation: &ModuleActivation) -> Vec<String> {
     let hash = Some(&activation.hash);
     let mark = if overview.active.as_ref() == hash {
@@ -105,7 +113,7 @@ fn never_active_row(stored: &KeptModule) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::module::lookup::tests::overview;
+    use crate::commands::module::sample::overview;
 
     #[test]
     fn list_has_a_row_for_each_module() {

@@ -8,8 +8,7 @@ use quorate_sim::{Builder, Sim, SimMachine, Untyped};
 use serde::Serialize;
 
 use super::interactive;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::admission::{simulator_for, start_error};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
@@ -67,11 +66,11 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     let script = read_text(script_file, SCRIPT_BYTES_MAX)?;
     let code = read_module(&args.file)?;
     let builder = simulator_for(&code)?;
-    let mut machine = match &args.snapshot {
+    let started = match &args.snapshot {
         None => builder.code(&code).map(Sim::into_machine),
         Some(snapshot) => upgraded_snapshot(builder, snapshot, &code),
-    }
-    .map_err(|error| start_error(&args.file, error))?;
+    };
+    let mut machine = started.map_err(|error| start_error(&args.file, error))?;
     // For standard input (`-`), the parent is the current directory.
     let directory = script_file.parent().unwrap_or_else(|| Path::new(""));
     let mut printed = Ok(());

@@ -2,11 +2,9 @@
 
 use clap::Args;
 use quorate_admin_api::{FailedActivationInfo, KeptModule, ModuleActivation, ModuleOverview};
+use quorate_operator::deployment::find_module;
 use serde::Serialize;
-use tokio::time::Instant;
 
-use super::lookup::find_module;
-use crate::client::topology::discover;
 use crate::error::Result;
 use crate::options::GlobalArgs;
 use crate::terminal::log_line::format_line;
@@ -24,6 +22,7 @@ pub(crate) struct ModuleShowArgs {
     module: String,
 }
 
+// With `remote = "Self"`, `compat.rs` implements `Serialize`, and adds the old name of a field.
 #[derive(Debug, Serialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub(crate) struct ModuleDetails {
@@ -36,9 +35,8 @@ pub(crate) struct ModuleDetails {
 }
 
 pub(crate) async fn run(args: &ModuleShowArgs, options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
+    let cluster = options.cluster()?;
+    let overview = cluster.ask_any(async |node| node.modules().await).await?;
     let hash = find_module(&overview, &args.module)?;
     print_result(&ModuleDetails::new(overview, hash), ModuleDetails::text, options)
 }
@@ -67,17 +65,20 @@ impl ModuleDetails {
             ]);
         }
         fields.push(("active", if self.active { "yes" } else { "no" }.to_owned()));
-        let code = self.kept.as_ref().map(|stored| {
-            let KeptModule { chunks, chunks_total, bytes, readiness, .. } = stored;
-            format!("{chunks} of {chunks_total} chunks, {bytes} bytes, {readiness}")
-        });
-        fields.push(("code", code.unwrap_or_else(|| "removed".to_owned())));
+        let code = match &self.kept {
+            Some(KeptModule { chunks, chunks_total, bytes, readiness, .. }) => {
+                format!("{chunks} of {chunks_total} chunks, {bytes} bytes, {readiness}")
+            }
+            None => "removed".to_owned(),
+        };
+        fields.push(("code", code));
         for ModuleActivation { index, time, activation_kind, .. } in &self.history {
             fields.push(("activated", format!("by entry {index}, {time} ({activation_kind})")));
         }
         for FailedActivationInfo { index, code, message, lines, .. } in &self.refused {
             fields.push(("failed", format!("at entry {index}: {message} ({code})")));
             for line in lines {
+                // The lines of a backtrace are aligned with the column of the values.
                 fields.push(("", format_line(line).replace('\n', "\n                  ")));
             }
         }
@@ -88,7 +89,7 @@ impl ModuleDetails {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::module::lookup::tests::overview;
+    use crate::commands::module::sample::overview;
 
     #[test]
     fn details_contain_activations_and_failures() {

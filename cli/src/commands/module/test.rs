@@ -6,12 +6,11 @@ use std::process::Command;
 use clap::Args;
 
 use super::build::admit_and_write;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_crate::CrateArgs;
 use crate::module_file::admission::{check_rules, engine};
 use crate::module_file::write_atomically;
-use crate::typescript::{self, BuildScript, NODE, node_error};
+use crate::typescript::{self, BuildScope, BuildScript, BuiltProject, NODE, node_error};
 
 pub(crate) const HELP: &str = "\
 `npm test` runs this command. It builds the module, and runs the tests with `node --test`: each file
@@ -36,31 +35,36 @@ pub(crate) struct ModuleTestArgs {
 pub(crate) fn run(args: &ModuleTestArgs) -> Result {
     let dir = &args.dir;
     if !typescript::is_project(&CrateArgs { dir: dir.clone(), package: None, offline: false }) {
-        let text = format!("there is no project in TypeScript in {}", dir.display());
+        let text = format!("there is no TypeScript project in {}", dir.display());
         return Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
             .hint("use the directory with package.json; test a module in Rust with `cargo test`"));
     }
-    let project = BuildScript::run(dir, true)?;
+    let project = BuildScript::run(dir, BuildScope::ModuleAndTests)?;
     if let Some(main) = &project.main {
         admit_and_write(&dir.join(&main.target), &main.code)?;
     }
     let engine = engine()?;
-    // A test may expect that such a module fails to start.
+    // The `init` function of these modules is not tried, because a test may expect it to fail.
     for module in &project.others {
         check_rules(&engine, &module.target, &module.code)?;
         write_atomically(&dir.join(&module.target), &module.code)?;
     }
+    run_tests(args, &project)
+}
 
+/// Runs `node --test`. Two environment variables tell the library's simulator where this program and the module are.
+fn run_tests(args: &ModuleTestArgs, project: &BuiltProject) -> Result {
     let failed = |error| CliError::host(format!("cannot find a path: {error}"));
-    let module = project.main.iter().chain(&project.others).next();
-    let module = dir.join(&module.ok_or_else(|| CliError::host("the build has no module"))?.target);
+    let module = project.main.as_ref().or_else(|| project.others.first());
+    let module = module.ok_or_else(typescript::no_module)?;
+    let module_file = args.dir.join(&module.target);
     let status = Command::new(NODE)
         .args(["--enable-source-maps", "--test"])
         .args(&args.node_options)
         .args(&project.tests)
         .env("QUORATE_BINARY", std::env::current_exe().map_err(failed)?)
-        .env("QUORATE_MODULE", std::path::absolute(module).map_err(failed)?)
-        .current_dir(dir)
+        .env("QUORATE_MODULE", std::path::absolute(module_file).map_err(failed)?)
+        .current_dir(&args.dir)
         .status();
     if status.map_err(|error| node_error(&error))?.success() {
         return Ok(Exit::OK);

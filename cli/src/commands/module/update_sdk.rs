@@ -1,8 +1,10 @@
 //! `quorate module update-sdk`: replaces a project's copy of the library.
 //!
-//! The author may have edited the copy, so each file is saved before it is replaced or deleted. The
-//! command can be repeated after an interruption.
+//! `quorate new` copies the sources of the library into the directory `sdk/` of a project. The author may have edited
+//! that copy, so each file is backed up before it is replaced or deleted. The command can be repeated after an
+//! interruption.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +13,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::commands::new::{Language, file_error, library_files};
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::library::FIRST_TYPESCRIPT;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -26,6 +27,8 @@ Examples:
   quorate module update-sdk ./mine";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The release that is assumed for a library in Rust which does not name its own.
+const FIRST_RUST: Version = Version::new(0, 1, 0);
 
 #[derive(Debug, Args)]
 pub(crate) struct UpdateSdkArgs {
@@ -43,60 +46,111 @@ struct UpdateOutput {
     old_files: Option<PathBuf>,
 }
 
-pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
-    let sdk = args.dir.join("sdk");
-    let (language, release) = identify(&sdk)?;
-    if VERSION.parse().is_ok_and(|own: Version| own < release) {
-        let text = format!("the library is of release {release}, and this quorate of {VERSION}");
-        return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint("upgrade quorate"));
-    }
-    let files = library_files(language);
-    let is_current = |path: &Path| {
-        let text = path.to_str().and_then(|path| files.get(path));
-        text.is_some_and(|text| fs::read(sdk.join(path)).is_ok_and(|old| old == text.as_bytes()))
-    };
-    let mut outdated = list_files(&sdk, Path::new(""))?;
-    outdated.retain(|path| !is_current(path));
-    let old_files = (!outdated.is_empty()).then(|| save(&args.dir, &outdated)).transpose()?;
-
-    let mut changed_files = 0;
-    for (path, text) in files.iter().filter(|(path, _)| !is_current(Path::new(path))) {
-        let path = sdk.join(path);
-        create_parent(&path)?;
-        fs::write(&path, text).map_err(|error| file_error("write", &path, &error))?;
-        changed_files += 1;
-    }
-    for path in outdated.iter().filter(|path| !is_current(path)).map(|path| sdk.join(path)) {
-        fs::remove_file(&path).map_err(|error| file_error("delete", &path, &error))?;
-        changed_files += 1;
-    }
-    let text = |output: &UpdateOutput| {
-        let state = if changed_files == 0 { "is already" } else { "is now" };
-        let kept = output.old_files.iter().map(|it| format!("\nold files: {}", it.display()));
-        format!("{} {state} the library of {VERSION}{}", sdk.display(), kept.collect::<String>())
-    };
-    print_result(&UpdateOutput { version: VERSION, changed_files, old_files }, text, options)
+/// The copy of the library that a project has.
+struct InstalledLibrary {
+    language: Language,
+    release: Version,
 }
 
-/// Returns the language and the release of a library. Refuses any other directory of that name.
-fn identify(sdk: &Path) -> Result<(Language, Version)> {
-    let read = |file| fs::read_to_string(sdk.join(file)).unwrap_or_default();
+/// The text of each file of the library of this release, by its path in `sdk/`.
+type NewFiles = BTreeMap<&'static str, &'static str>;
+
+pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
+    let sdk = args.dir.join("sdk");
+    let InstalledLibrary { language, release } = identify(&sdk)?;
+    let is_downgrade = Version::parse(VERSION).is_ok_and(|own| own < release);
+    if is_downgrade {
+        let text = format!("the library is from release {release}, but this quorate is {VERSION}");
+        return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint("upgrade quorate"));
+    }
+    let new_files = library_files(language);
+    let mut outdated = list_files(&sdk, Path::new(""))?;
+    outdated.retain(|path| !is_current(&sdk, path, &new_files));
+    let old_files = if outdated.is_empty() { None } else { Some(back_up(&args.dir, &outdated)?) };
+
+    let written = write_new_files(&sdk, &new_files)?;
+    let deleted = delete_leftovers(&sdk, &outdated, &new_files)?;
+    let output = UpdateOutput { version: VERSION, changed_files: written + deleted, old_files };
+    print_result(&output, |output| output.text(&sdk), options)
+}
+
+impl UpdateOutput {
+    fn text(&self, sdk: &Path) -> String {
+        let state = if self.changed_files == 0 { "is already" } else { "is now" };
+        let mut text = format!("{} {state} the library of {VERSION}", sdk.display());
+        if let Some(old_files) = &self.old_files {
+            text += &format!("\nold files: {}", old_files.display());
+        }
+        text
+    }
+}
+
+/// Returns true if the file at `path` in `sdk` has exactly the text of this release.
+fn is_current(sdk: &Path, path: &Path, new_files: &NewFiles) -> bool {
+    let Some(new_text) = path.to_str().and_then(|path| new_files.get(path)) else { return false };
+    fs::read(sdk.join(path)).is_ok_and(|bytes| bytes == new_text.as_bytes())
+}
+
+/// Writes the files that are missing or different. Returns their number.
+fn write_new_files(sdk: &Path, new_files: &NewFiles) -> Result<usize> {
+    let mut written = 0;
+    for (path, text) in new_files {
+        if is_current(sdk, Path::new(path), new_files) {
+            continue;
+        }
+        let file = sdk.join(path);
+        create_parent(&file)?;
+        fs::write(&file, text).map_err(|error| file_error("write", &file, &error))?;
+        written += 1;
+    }
+    Ok(written)
+}
+
+/// Deletes the outdated files that no new file has replaced. Returns their number.
+fn delete_leftovers(sdk: &Path, outdated: &[PathBuf], new_files: &NewFiles) -> Result<usize> {
+    let mut deleted = 0;
+    for path in outdated {
+        if is_current(sdk, path, new_files) {
+            continue;
+        }
+        let file = sdk.join(path);
+        fs::remove_file(&file).map_err(|error| file_error("delete", &file, &error))?;
+        deleted += 1;
+    }
+    Ok(deleted)
+}
+
+/// Fails if the directory is not a library of Quorate, but only has the name `sdk`.
+fn identify(sdk: &Path) -> Result<InstalledLibrary> {
     let has = |file| sdk.join(file).is_file();
     if has("guest-sdk/Cargo.toml") {
-        let release = read("Cargo.toml").parse::<toml::Table>().ok().and_then(|manifest| {
-            manifest.get("workspace")?.get("package")?.get("version")?.as_str()?.parse().ok()
-        });
-        Ok((Language::Rust, release.unwrap_or(Version::new(0, 1, 0))))
+        let release = rust_release(sdk).unwrap_or(FIRST_RUST);
+        Ok(InstalledLibrary { language: Language::Rust, release })
     } else if has("start.ts") && has("host.d.ts") {
-        let release = read("version.ts").lines().find_map(|line| {
-            line.strip_prefix("export const VERSION =")?.split('"').nth(1)?.parse().ok()
-        });
-        Ok((Language::Ts, release.unwrap_or(FIRST_TYPESCRIPT)))
+        let release = typescript_release(sdk).unwrap_or(FIRST_TYPESCRIPT);
+        Ok(InstalledLibrary { language: Language::Ts, release })
     } else {
         let text = format!("there is no library of Quorate in {}", sdk.display());
         Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
             .hint("use the directory in which `quorate new` has created sdk/"))
     }
+}
+
+/// Reads `workspace.package.version` from the library's manifest.
+fn rust_release(sdk: &Path) -> Option<Version> {
+    let manifest: toml::Table = fs::read_to_string(sdk.join("Cargo.toml")).ok()?.parse().ok()?;
+    let version = manifest.get("workspace")?.get("package")?.get("version")?;
+    version.as_str()?.parse().ok()
+}
+
+/// Reads the line `export const VERSION = "0.1.3";` of the library.
+fn typescript_release(sdk: &Path) -> Option<Version> {
+    let source = fs::read_to_string(sdk.join("version.ts")).ok()?;
+    source.lines().find_map(|line| {
+        let value = line.strip_prefix("export const VERSION =")?;
+        let between_quotes = value.split('"').nth(1)?;
+        between_quotes.parse().ok()
+    })
 }
 
 /// Lists the files below `directory`, relative to `sdk`. Leaves out those of other tools.
@@ -118,18 +172,19 @@ fn list_files(sdk: &Path, directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Copies files of the library to a new directory, and returns it.
-fn save(project: &Path, files: &[PathBuf]) -> Result<PathBuf> {
+/// Copies files of the library to a new directory in `target/`. Returns that directory.
+fn back_up(project: &Path, files: &[PathBuf]) -> Result<PathBuf> {
     let target = project.join("target");
     let created = fs::create_dir_all(&target)
         .and_then(|()| tempfile::Builder::new().prefix("old-sdk-").tempdir_in(&target));
-    let saved = created.map_err(|error| file_error("create", &target, &error))?.keep();
+    let backup = created.map_err(|error| file_error("create", &target, &error))?.keep();
     for file in files {
-        let (from, to) = (project.join("sdk").join(file), saved.join(file));
+        let from = project.join("sdk").join(file);
+        let to = backup.join(file);
         create_parent(&to)?;
         fs::copy(&from, to).map_err(|error| file_error("copy", &from, &error))?;
     }
-    Ok(saved)
+    Ok(backup)
 }
 
 fn create_parent(file: &Path) -> Result<()> {

@@ -21,8 +21,8 @@ pub(super) fn files(template: &str, name: &str) -> BTreeMap<String, String> {
             files.insert((*path).to_owned(), (*text).to_owned());
         }
     }
-    // A web page does not depend on the language of its module.
-    for in_rust in TEMPLATES.iter().filter(|it| it.name == template) {
+    // A web page does not depend on the language of its module, so it is taken from the template in Rust.
+    if let Some(in_rust) = TEMPLATES.iter().find(|in_rust| in_rust.name == template) {
         for (path, text) in in_rust.files.iter().filter(|(path, _)| path.starts_with("web/")) {
             files.insert((*path).to_owned(), text.replace("@name@", name));
         }

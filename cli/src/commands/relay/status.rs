@@ -1,51 +1,85 @@
-//! The pairs of senders, as metrics.
+//! Formats the metrics of `quorate relay` for Prometheus.
+//!
+//! Each cluster is a *sender*. Its messages to one receiving partition are a *pair*.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_guest::__private::protocol::{OutboxStatus, Pair};
+use quorate_guest::__private::protocol::Pair;
 use quorate_guest::Place;
+use quorate_operator::relay::Outboxes;
 
-/// The last answer of each sender. `None` if it gave none.
-pub(super) type Outboxes = BTreeMap<Place, Option<OutboxStatus>>;
-
-/// Returns the time for which the oldest message has waited.
-fn age(pair: &Pair) -> Duration {
-    let sent = UNIX_EPOCH + Duration::from_micros(pair.since);
-    SystemTime::now().duration_since(sent).ok().filter(|_| pair.waiting > 0).unwrap_or_default()
+/// A gauge that has a value for each pair.
+struct PairGauge {
+    name: &'static str,
+    help: &'static str,
+    value: fn(&Pair) -> u64,
 }
 
+const PAIR_GAUGES: [PairGauge; 3] = [
+    PairGauge {
+        name: "waiting_messages",
+        help: "Messages that wait in the sender.",
+        value: |pair| pair.waiting,
+    },
+    PairGauge {
+        name: "oldest_seconds",
+        help: "Age of the oldest waiting message.",
+        value: |pair| age_of_oldest_message(pair).as_secs(),
+    },
+    PairGauge {
+        name: "pair_stopped",
+        help: "1 if the pair cannot go on.",
+        value: |pair| u64::from(pair.stopped.is_some()),
+    },
+];
+
 pub(super) fn metrics(outboxes: &Outboxes) -> String {
-    let header = |name: &str, help: &str| {
-        format!("# HELP quorate_relay_{name} {help}\n# TYPE quorate_relay_{name} gauge\n")
-    };
-    let sender = |place: &Place| {
-        format!("from_service={:?},from_partition=\"{}\"", place.service, place.partition)
-    };
     let mut text = header("sender_up", "1 if the cluster has answered the last query.");
-    for (place, status) in outboxes {
-        let value = u8::from(status.is_some());
-        text += &format!("quorate_relay_sender_up{{{}}} {value}\n", sender(place));
+    for (sender, outbox) in outboxes {
+        text += &sample("sender_up", &sender_labels(sender), u64::from(outbox.is_some()));
     }
-    let mut add = |name: &str, help: &str, value: fn(&Pair) -> u64| {
-        text += &header(name, help);
-        for (place, status) in outboxes {
-            for pair in status.iter().flat_map(|status| &status.pairs) {
-                let to =
-                    format!("to_service={:?},to_partition=\"{}\"", pair.service, pair.partition);
-                text +=
-                    &format!("quorate_relay_{name}{{{},{to}}} {}\n", sender(place), value(pair));
+    for gauge in &PAIR_GAUGES {
+        text += &header(gauge.name, gauge.help);
+        for (sender, outbox) in outboxes {
+            let Some(outbox) = outbox else { continue };
+            for pair in &outbox.pairs {
+                text += &sample(gauge.name, &pair_labels(sender, pair), (gauge.value)(pair));
             }
         }
-    };
-    add("waiting_messages", "Messages that wait in the sender.", |pair| pair.waiting);
-    add("oldest_seconds", "Age of the oldest waiting message.", |pair| age(pair).as_secs());
-    add("pair_stopped", "1 if the pair cannot go on.", |pair| pair.stopped.is_some().into());
+    }
     text
+}
+
+fn header(name: &str, help: &str) -> String {
+    format!("# HELP quorate_relay_{name} {help}\n# TYPE quorate_relay_{name} gauge\n")
+}
+
+fn sample(name: &str, labels: &str, value: u64) -> String {
+    format!("quorate_relay_{name}{{{labels}}} {value}\n")
+}
+
+fn sender_labels(sender: &Place) -> String {
+    format!("from_service={:?},from_partition=\"{}\"", sender.service, sender.partition)
+}
+
+fn pair_labels(sender: &Place, pair: &Pair) -> String {
+    let from = sender_labels(sender);
+    format!("{from},to_service={:?},to_partition=\"{}\"", pair.service, pair.partition)
+}
+
+/// Returns zero if no message waits.
+fn age_of_oldest_message(pair: &Pair) -> Duration {
+    if pair.waiting == 0 {
+        return Duration::ZERO;
+    }
+    let sent = UNIX_EPOCH + Duration::from_micros(pair.since);
+    SystemTime::now().duration_since(sent).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_guest::__private::protocol::OutboxStatus;
+
     use super::*;
 
     fn pair() -> Pair {
@@ -59,7 +93,7 @@ mod tests {
         let text = metrics(&[(place(1), Some(status)), (place(2), None)].into());
         assert!(text.contains(r#"from_partition="1",to_service="billing",to_partition="2"} 3"#));
         let silent: Vec<_> =
-            text.lines().filter(|it| it.contains(r#"from_partition="2""#)).collect();
+            text.lines().filter(|line| line.contains(r#"from_partition="2""#)).collect();
         assert_eq!(
             silent,
             [r#"quorate_relay_sender_up{from_service="orders",from_partition="2"} 0"#]

@@ -5,12 +5,11 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use clap::Args;
-use quorate_storage::disk::Disk as _;
+use quorate_storage::disk::Disk;
 use quorate_storage::{log, state};
 use serde_json::json;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::data_dir::open_data_dir;
 use crate::options::GlobalArgs;
 use crate::terminal::output::{log_to_stderr, print_result};
@@ -22,6 +21,8 @@ to the disk. It reads both files, changes no data, and may be interrupted. Stop 
 Examples:
   quorate repair compact --data-dir /var/lib/quorate";
 
+const FILES: [&str; 2] = [state::FILE, log::FILE];
+
 #[derive(Debug, Args)]
 pub(crate) struct RepairCompactArgs {
     /// Data directory of the node, which must not run
@@ -32,17 +33,23 @@ pub(crate) struct RepairCompactArgs {
 pub(crate) fn run(args: &RepairCompactArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     let disk = open_data_dir(&args.data_dir, Slug::RecoveryRefused)?;
-    let files = [state::FILE, log::FILE];
-    let bytes =
-        || files.iter().map(|name| disk.open(name)?.allocated_bytes()).sum::<io::Result<u64>>();
-    let compact = || {
-        let before = bytes()?;
-        files.iter().try_for_each(|name| quorate_storage::compact(&disk, name))?;
-        io::Result::Ok((before, bytes()?))
-    };
-    let (before, after) = compact().map_err(|error| {
+    let refused = |error: io::Error| {
         CliError::new(Exit::REFUSED, Slug::RecoveryRefused, format!("cannot compact {error}"))
-    })?;
-    let text = |_: &_| format!("the files had {}, and have {}", ByteSize(before), ByteSize(after));
-    print_result(&json!({ "bytes-before": before, "bytes-after": after }), text, options)
+    };
+    let before = allocated_bytes(&disk).map_err(refused)?;
+    for name in FILES {
+        quorate_storage::compact(&disk, name).map_err(refused)?;
+    }
+    let after = allocated_bytes(&disk).map_err(refused)?;
+    let text = format!("the files had {}, and have {}", ByteSize(before), ByteSize(after));
+    print_result(&json!({ "bytes-before": before, "bytes-after": after }), |_| text, options)
+}
+
+/// Returns the disk space that both files use.
+fn allocated_bytes(disk: &dyn Disk) -> io::Result<u64> {
+    let mut bytes = 0;
+    for name in FILES {
+        bytes += disk.open(name)?.allocated_bytes()?;
+    }
+    Ok(bytes)
 }

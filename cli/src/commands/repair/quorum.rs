@@ -1,4 +1,7 @@
-//! `quorate repair quorum`: begins a new cluster with one node, after the majority was lost.
+//! `quorate repair quorum`: starts a new cluster with one node, after the majority was lost.
+//!
+//! The command works on the files of a stopped node, the *survivor*. It shows how much data the node has, compares that
+//! with the backup, and changes the files only after a confirmation.
 
 use std::sync::Arc;
 
@@ -6,11 +9,11 @@ use clap::Args;
 use quorate_backup::{ClusterId, Directory, Keys, Reader};
 use quorate_node::repair::new_cluster::{ForkError, Survivor};
 use quorate_runtime::error_chain::ErrorChain;
+use quorate_storage::LogPosition;
 use serde::Serialize;
 
 use crate::commands::backup::location;
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::local_node::data_dir::{NEXT_STEPS, open_data_dir};
 use crate::local_node::runtime::driver;
@@ -33,8 +36,10 @@ nodes have are gone, even if they were acknowledged.";
 /// With an even number of voters, every majority includes a voter of each half.
 const ADVICE_FOR_EVEN: &str = " If exactly half of the voters are left, no acknowledged\ncommand is lost, because every majority included one of them.";
 
+/// Follows [`ADVICE`], whose last sentence is about the commands that are gone.
 const ARCHIVE_ADVICE: &str =
     "A backup may have such commands. If you run one, add --archive to compare it with this node.";
+const SKIP_ARCHIVE_HINT: &str = "to continue with this node anyway, pass --archive ''";
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairQuorumArgs {
@@ -62,24 +67,16 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
     let disk = Arc::new(open_data_dir(&data_dir, Slug::RecoveryRefused)?);
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;
-    let output = SurvivorOutput {
-        node_id: survivor.node.to_string(),
-        cluster_id: hex::encode(survivor.cluster),
-        voters: survivor.voters.iter().map(u64::to_string).collect(),
-        sessions: survivor.sessions,
-        last_log_term: survivor.last.term.to_string(),
-        last_log_index: survivor.last.index.to_string(),
-        committed_index: survivor.committed.to_string(),
-    };
-    print_result(&output, SurvivorOutput::text, options)?;
-    let verdict = match args.archive.as_deref().filter(|archive| !archive.is_empty()) {
+    print_result(&SurvivorOutput::new(&survivor), SurvivorOutput::text, options)?;
+    let about_backup = match args.archive.as_deref() {
+        None | Some("") => ARCHIVE_ADVICE,
         Some(archive) => {
-            check_archive(archive, &survivor).await.map(|()| "The backup has no later entry.")
+            check_archive(archive, &survivor).await?;
+            "The backup has no later entry."
         }
-        None => Ok(ARCHIVE_ADVICE),
-    }?;
+    };
     if options.output == Format::Text {
-        print(verdict)?;
+        print(about_backup)?;
     }
     let action = "this makes the node the only member of a new cluster, and ends all sessions. The \
                   data of the other nodes cannot be used any more";
@@ -93,29 +90,44 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
 
 /// Fails if the archive can restore an entry that the node lacks. This needs no key.
 async fn check_archive(archive: &str, survivor: &Survivor) -> Result<()> {
-    const WITHOUT: &str = "to go on with this node all the same, pass --archive ''";
-    let last_position = async {
-        let store = location::open(archive, Directory::open)?;
-        let cluster = ClusterId(survivor.cluster).to_string();
-        let reader = Reader::open(&*store, Keys::default(), &cluster).await?;
-        Ok::<_, CliError>(reader.current()?.last_position().await?)
+    let archived = last_archived(archive, ClusterId(survivor.cluster)).await;
+    let Some(archived) = archived.map_err(|error| error.hint(SKIP_ARCHIVE_HINT))? else {
+        return Ok(());
     };
-    let last = last_position.await.map_err(|error| error.hint(WITHOUT))?;
+    // Positions are ordered by their term first, so also check that the node's log is long enough.
     let own = survivor.last;
-    match last.filter(|(term, index)| (*term, *index) > (own.term, own.index) || *index > own.index)
-    {
-        None => Ok(()),
-        Some((_, index)) => {
-            let text =
-                format!("the backup has entries up to {index}, and this node lacks some of them");
-            Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(format!(
-                "use a node with a longer log, or move the data of this one away and run `quorate backup restore`; {WITHOUT}"
-            )))
-        }
+    if archived <= own && archived.index <= own.index {
+        return Ok(());
     }
+    let text = format!(
+        "the backup has entries up to {}, and this node lacks some of them",
+        archived.index
+    );
+    Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(format!(
+        "use a node with a longer log, or move the data of this one away and run `quorate backup restore`; {SKIP_ARCHIVE_HINT}"
+    )))
+}
+
+/// Returns the newest entry that the archive has of this cluster.
+async fn last_archived(archive: &str, cluster: ClusterId) -> Result<Option<LogPosition>> {
+    let store = location::open(archive, Directory::open)?;
+    let reader = Reader::open(&*store, Keys::default(), &cluster.to_string()).await?;
+    Ok(reader.current()?.last_position().await?)
 }
 
 impl SurvivorOutput {
+    fn new(survivor: &Survivor) -> Self {
+        Self {
+            node_id: survivor.node.to_string(),
+            cluster_id: hex::encode(survivor.cluster),
+            voters: survivor.voters.iter().map(u64::to_string).collect(),
+            sessions: survivor.sessions,
+            last_log_term: survivor.last.term.to_string(),
+            last_log_index: survivor.last.index.to_string(),
+            committed_index: survivor.committed.to_string(),
+        }
+    }
+
     fn text(&self) -> String {
         let fields = format_fields(&[
             ("node", self.node_id.clone()),

@@ -11,8 +11,7 @@ use quorate_node::repair::skip::SkippableOperation;
 use quorate_runtime::error_chain::ErrorChain;
 use serde::Serialize;
 
-use crate::error::{CliError, Result, Slug};
-use crate::exit_code::Exit;
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::data_dir::open_data_dir;
 use crate::local_node::runtime::driver;
 use crate::options::{Format, GlobalArgs};

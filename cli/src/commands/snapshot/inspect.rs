@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_admin_api::{Collections, data, rfc3339};
 use quorate_core::query;
+use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
+use quorate_operator::Progress as _;
 use serde::Serialize;
 
 use crate::commands::data::list::collections_text;
@@ -60,9 +62,9 @@ impl InspectOutput {
     fn new(file: &SnapshotFile, data: Collections) -> Result<Self, Fault> {
         let state = &file.metadata;
         let meta = query::meta(state)?;
-        let modules = [query::active_module(state)?, query::migration(state)?.map(|it| it.next)];
-        let [module, migrating_to] = modules
-            .map(|module| module.map(|it| format!("{} {}", it.manifest.name, it.manifest.version)));
+        let module = query::active_module(state)?.map(|active| name_and_version(&active));
+        let migrating_to =
+            query::migration(state)?.map(|migration| name_and_version(&migration.next));
         Ok(Self {
             cluster_id: hex::encode(file.header.cluster),
             index: file.header.index.to_string(),
@@ -91,4 +93,8 @@ impl InspectOutput {
         ]);
         format!("{fields}\n\n{}", collections_text(&self.data))
     }
+}
+
+fn name_and_version(module: &ActiveModule) -> String {
+    format!("{} {}", module.manifest.name, module.manifest.version)
 }

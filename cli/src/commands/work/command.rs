@@ -1,4 +1,5 @@
-//! The user's command for a job: it reads the payload, and writes the result.
+//! Runs the shell command of `--exec` for a job. The command gets the payload on standard input, and
+//! its standard output is the result.
 //!
 //! The command has its own process group. So Ctrl-C in a terminal reaches only the worker, and the
 //! worker can kill all processes that the command has started.
@@ -15,6 +16,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 
 use super::job::Job;
+use super::outcome::WorkResult;
 use crate::error::{CliError, Result};
 
 /// Longest result that the worker reads. The module accepts less if JSON must escape characters.
@@ -22,17 +24,16 @@ const RESULT_BYTES_MAX: u64 = 256 << 10;
 /// Time for a command to end after SIGTERM.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) enum CommandResult {
-    /// The exit code was 0. Contains the output.
-    Succeeded(String),
-    /// The work is done, but its output cannot be read. Contains the reason.
-    Unreadable(String),
-    /// Contains the reason.
-    Failed(String),
-    /// The job is not tried again. Contains the reason.
-    GivenUp(String),
-    /// The worker stopped before the command had ended.
-    Stopped,
+/// A command that has ended.
+struct EndedCommand {
+    output: Result<Vec<u8>, OutputError>,
+    status: io::Result<ExitStatus>,
+}
+
+impl EndedCommand {
+    fn has_succeeded(&self) -> bool {
+        self.output.is_ok() && self.status.as_ref().is_ok_and(ExitStatus::success)
+    }
 }
 
 enum OutputError {
@@ -41,65 +42,73 @@ enum OutputError {
 }
 
 /// Runs `exec` for `job`. If the future is dropped, the command is killed. Too much output kills it too,
-/// unless `is_output_ignored` returns true.
+/// unless `is_output_ignored` returns true. That future is awaited only if the output is too long.
+///
+/// When `stopped` is closed, the command gets SIGTERM. Its result then counts only if it succeeds in time.
 pub(super) async fn run(
     exec: &str,
     job: &Job,
     is_output_ignored: impl Future<Output = bool>,
     mut stopped: watch::Receiver<()>,
-) -> Result<CommandResult> {
+) -> Result<WorkResult> {
     let mut child = spawn(exec, job)?;
     let group = ProcessGroup::of(&child);
     let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
         return Err(CliError::host("a command was started without pipes"));
     };
-    let payload = job.text();
-    let finished = async {
-        let (output, ()) = tokio::join!(read(stdout, is_output_ignored), write(stdin, &payload));
+    let payload = job.payload_text();
+    let running = async {
+        let (output, ()) =
+            tokio::join!(read_output(stdout, is_output_ignored), write_input(stdin, &payload));
         if output.is_err() {
-            // The command may wait until someone reads the rest of its output.
+            // Otherwise the command could block for ever, because nobody reads the rest of its output.
             group.signal(Signal::KILL);
         }
         let status = child.wait().await;
         group.has_ended.store(true, Ordering::Relaxed);
-        (output, status)
+        EndedCommand { output, status }
     };
-    tokio::pin!(finished);
-    let (output, status) = tokio::select! {
-        finished = &mut finished => finished,
+    tokio::pin!(running);
+    let ended = tokio::select! {
+        ended = &mut running => ended,
         _ = stopped.changed() => {
             group.signal(Signal::TERM);
-            match tokio::time::timeout(TERMINATION_TIMEOUT, finished).await {
-                Ok((Ok(output), Ok(status))) if status.success() => (Ok(output), Ok(status)),
-                _ => return Ok(CommandResult::Stopped),
+            match tokio::time::timeout(TERMINATION_TIMEOUT, running).await {
+                Ok(ended) if ended.has_succeeded() => ended,
+                _ => return Ok(WorkResult::Stopped),
             }
         }
     };
-    let status =
-        status.map_err(|error| CliError::host(format!("cannot wait for a command: {error}")))?;
-    Ok(result(output, status))
+    match ended.status {
+        Ok(status) => Ok(work_result(ended.output, status)),
+        Err(error) => Err(CliError::host(format!("cannot wait for a command: {error}"))),
+    }
 }
 
 fn spawn(exec: &str, job: &Job) -> Result<Child> {
     let (name, version) = job.capability.split_once('=').unwrap_or((&job.capability, ""));
-    Command::new("sh")
+    let mut command = Command::new("sh");
+    command
         .arg("-c")
         .arg(exec)
         .env("QUORATE_JOB", job.id.to_string())
-        .envs(job.key.iter().map(|key| ("QUORATE_JOB_KEY", key)))
-        .envs(job.partition.map(|partition| ("QUORATE_JOB_PARTITION", partition.to_string())))
         .env("QUORATE_ATTEMPT", job.attempt.to_string())
         .env("QUORATE_CAPABILITY", name)
         .env("QUORATE_VERSION", version)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| CliError::host(format!("cannot run sh: {error}")))
+        .kill_on_drop(true);
+    if let Some(key) = &job.key {
+        command.env("QUORATE_JOB_KEY", key);
+    }
+    if let Some(partition) = job.partition {
+        command.env("QUORATE_JOB_PARTITION", partition.to_string());
+    }
+    command.spawn().map_err(|error| CliError::host(format!("cannot run sh: {error}")))
 }
 
-async fn write(mut stdin: ChildStdin, payload: &str) {
+async fn write_input(mut stdin: ChildStdin, payload: &str) {
     // A command need not read its input.
     if let Err(error) = stdin.write_all(payload.as_bytes()).await
         && error.kind() != io::ErrorKind::BrokenPipe
@@ -108,7 +117,8 @@ async fn write(mut stdin: ChildStdin, payload: &str) {
     }
 }
 
-async fn read(
+/// Reads the output to its end. An output that is too long, but ignored, counts as empty.
+async fn read_output(
     stdout: ChildStdout,
     is_ignored: impl Future<Output = bool>,
 ) -> Result<Vec<u8>, OutputError> {
@@ -121,36 +131,38 @@ async fn read(
     if !is_ignored.await {
         return Err(OutputError::TooLong);
     }
-    let rest = tokio::io::copy(stdout.get_mut(), &mut tokio::io::sink()).await;
-    rest.map(|_| Vec::new()).map_err(OutputError::Unreadable)
+    // Discard the rest, so that the command can finish.
+    let discarded = tokio::io::copy(stdout.get_mut(), &mut tokio::io::sink()).await;
+    discarded.map_err(OutputError::Unreadable)?;
+    Ok(Vec::new())
 }
 
-fn result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> CommandResult {
+fn work_result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> WorkResult {
     let output = match output {
         Ok(output) => output,
         Err(OutputError::TooLong) => {
             let text = format!("the output is longer than {RESULT_BYTES_MAX} bytes");
-            return CommandResult::Failed(text);
+            return WorkResult::Failed(text);
         }
         Err(OutputError::Unreadable(error)) => {
-            return CommandResult::Failed(format!("cannot read the output: {error}"));
+            return WorkResult::Failed(format!("cannot read the output: {error}"));
         }
     };
     match (status.code(), status.signal()) {
         (Some(0), _) => match String::from_utf8(output) {
-            Ok(result) => CommandResult::Succeeded(result),
-            Err(_) => CommandResult::Unreadable("the output is not UTF-8".to_owned()),
+            Ok(result) => WorkResult::Succeeded(result),
+            Err(_) => WorkResult::Unreadable("the output is not UTF-8".to_owned()),
         },
-        (Some(code), _) => CommandResult::Failed(format!("exit code {code}")),
-        (None, Some(signal)) => CommandResult::Failed(format!("ended by signal {signal}")),
-        (None, None) => CommandResult::Failed(status.to_string()),
+        (Some(code), _) => WorkResult::Failed(format!("exit code {code}")),
+        (None, Some(signal)) => WorkResult::Failed(format!("ended by signal {signal}")),
+        (None, None) => WorkResult::Failed(status.to_string()),
     }
 }
 
 /// A command and all processes that it has started. Dropping this kills them.
 struct ProcessGroup {
     leader: Option<Pid>,
-    /// After the end, the system may give the id to another process.
+    /// Once the command has ended, the system may reuse its id, so no signal may be sent.
     has_ended: AtomicBool,
 }
 

@@ -1,43 +1,36 @@
-//! Sends jobs as webhooks, with the signature of Standard Webhooks.
+//! Sends the payload of a job to the URL of `--post`, as a signed HTTP request.
+//!
+//! The status of the response decides the result: 2xx is a success, 410 is a final failure, and
+//! anything else is a failed attempt. The URL may contain a secret, so no error repeats it.
+
+mod headers;
+mod signing;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
 use quorate_http::outbound::{AnyError, Connector, exchange_with, receive};
 use ring::hmac;
 use tokio::sync::watch;
 
-use super::command::CommandResult;
+use self::headers::read_headers;
+use self::signing::{secrets_from_environment, signatures};
 use super::job::Job;
-use crate::error::{CliError, Result};
+use super::outcome::WorkResult;
+use crate::error::Result;
 
-const SECRET_VARIABLE: &str = "QUORATE_WEBHOOK_SECRET";
-const SECRET_BYTES_MIN: usize = 24;
+/// Time to connect, send the request, and receive the whole response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Longest wait for `Retry-After` in one attempt.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// The user cannot replace these headers.
-const OWN_HEADERS: [&str; 8] = [
-    "connection",
-    "content-length",
-    "host",
-    "idempotency-key",
-    "transfer-encoding",
-    "webhook-id",
-    "webhook-signature",
-    "webhook-timestamp",
-];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Clone)]
 pub(super) struct Webhook {
     url: Uri,
-    /// While a secret is replaced, both sign.
     secrets: Vec<hmac::Key>,
+    /// From `--header`.
     headers: HeaderMap,
     connector: Connector,
 }
@@ -50,7 +43,7 @@ struct ResponseHead {
 
 pub(super) fn parse_url(text: &str) -> Result<Uri, String> {
     match text.parse::<Uri>() {
-        Ok(url) if url.authority().is_some_and(|it| it.as_str().contains('@')) => {
+        Ok(url) if url.authority().is_some_and(|authority| authority.as_str().contains('@')) => {
             Err("a user and a password would not be sent; use --header instead".to_owned())
         }
         Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) => Ok(url),
@@ -58,150 +51,68 @@ pub(super) fn parse_url(text: &str) -> Result<Uri, String> {
     }
 }
 
-/// The errors lack the secrets.
-fn parse_secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
-    let secrets: Vec<_> = text.split_whitespace().collect();
-    if secrets.is_empty() {
-        return Err(format!("--post needs a secret in {SECRET_VARIABLE}"));
-    }
-    // Each line would be a secret of its own, and none of them the receiver's.
-    let is_wrapped = |line: &str| {
-        matches!(line.trim().trim_start_matches("whsec_").len(), 64 | 76)
-            && !line.contains(['=', ' '])
-    };
-    let mut lines = text.trim().lines();
-    if lines.next().is_some_and(is_wrapped) && lines.any(|line| !line.trim().starts_with("whsec_"))
-    {
-        return Err(format!("a line break splits the secret in {SECRET_VARIABLE}: remove it"));
-    }
-    let keys = secrets.into_iter().map(parse_secret).collect::<Result<_, _>>();
-    keys.map_err(|cause| format!("a secret in {SECRET_VARIABLE} {cause}"))
-}
-
-fn parse_secret(secret: &str) -> Result<hmac::Key, String> {
-    if secret.starts_with(['"', '\'']) {
-        return Err("has quotes around it".to_owned());
-    }
-    let text = secret.strip_prefix("whsec_").unwrap_or(secret).trim_end_matches('=');
-    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| "is not base64")?;
-    if bytes.len() < SECRET_BYTES_MIN {
-        return Err(format!("has only {} bytes", bytes.len()));
-    }
-    Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
-}
-
-/// Reads the values of `--header`. The errors lack the values, which may be secret.
-fn read_headers(arguments: &[String]) -> Result<HeaderMap> {
-    let mut headers = HeaderMap::new();
-    for argument in arguments {
-        let text = match argument.strip_prefix('@') {
-            Some(path) => std::fs::read_to_string(path)
-                .map_err(|error| CliError::input(format!("cannot read {path}: {error}")))?,
-            None => argument.clone(),
-        };
-        let text = text.trim_start_matches('\u{feff}').trim();
-        if text.is_empty() {
-            return Err(CliError::input("--header is empty"));
-        }
-        for line in text.lines().filter(|line| !line.trim().is_empty()) {
-            let (name, value) = parse_header(line).ok_or_else(|| {
-                CliError::input("--header is not NAME: VALUE in ASCII")
-                    .hint("for example: --header 'Authorization: Bearer TOKEN'")
-            })?;
-            if OWN_HEADERS.contains(&name.as_str()) {
-                return Err(CliError::input(format!("the worker sets the header {name} itself")));
-            }
-            headers.append(name, value);
-        }
-    }
-    Ok(headers)
-}
-
-fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {
-    let (name, value) = line.split_once(':')?;
-    let value = Some(value.trim()).filter(|value| !value.is_empty())?;
-    Some((name.trim().parse().ok()?, value.parse().ok()?))
-}
-
-/// Reads `Retry-After`, which has seconds or a date (RFC 9110, section 10.2.3).
-fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    let wait = match text.parse() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok()?,
-    };
-    Some(wait.min(WAIT_MAX))
-}
-
-fn signatures(secrets: &[hmac::Key], id: &str, time: u64, body: &str) -> String {
-    let content = format!("{id}.{time}.{body}");
-    let sign = |secret| format!("v1,{}", STANDARD.encode(hmac::sign(secret, content.as_bytes())));
-    secrets.iter().map(sign).collect::<Vec<_>>().join(" ")
-}
-
 impl Webhook {
-    pub(super) fn new(url: Uri, headers: &[String]) -> Result<Self> {
-        let headers = read_headers(headers)?;
-        let secrets = std::env::var(SECRET_VARIABLE).unwrap_or_default();
-        let secrets = parse_secrets(&secrets).map_err(|cause| {
-            CliError::input(cause).hint(format!(
-                "it has at least {SECRET_BYTES_MIN} bytes in base64: whsec_$(openssl rand -base64 32)"
-            ))
-        })?;
+    /// `header_arguments` are the values of `--header`.
+    pub(super) fn new(url: Uri, header_arguments: &[String]) -> Result<Self> {
+        let headers = read_headers(header_arguments)?;
+        let secrets = secrets_from_environment()?;
         Ok(Self { url, secrets, headers, connector: Connector::with_system_authorities() })
     }
 
-    /// Sends a job once. After a failure, waits for as long as the receiver asks, or until `stopped` is closed. The job
-    /// keeps its slot meanwhile, so a busy receiver gets fewer requests.
+    /// Sends a job once.
     ///
-    /// The errors lack the URL, which may contain a secret.
-    pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> CommandResult {
+    /// If a failure has the header `Retry-After`, waits for that time, or until `stopped` is closed. The
+    /// job keeps its slot meanwhile, so a busy receiver gets fewer requests.
+    pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> WorkResult {
         let mut head = None;
         let body = match tokio::time::timeout(TIMEOUT, self.send(job, &mut head)).await {
             Ok(body) => body.map_err(|error| error.to_string()),
             Err(_) => Err(format!("no response within {TIMEOUT:?}")),
         };
         let Some(ResponseHead { status, retry_after }) = head else {
-            return CommandResult::Failed(body.err().unwrap_or_default());
+            // No response has arrived, so `body` has the error.
+            return WorkResult::Failed(body.err().unwrap_or_default());
         };
-        let error = || {
-            let text = body.as_ref().map_or_else(Into::into, |body| String::from_utf8_lossy(body));
-            format!("status {}: {}", status.as_u16(), text.trim())
-        };
-        match (status, body.as_deref().map(str::from_utf8)) {
-            (StatusCode::GONE, _) => CommandResult::GivenUp(error()),
-            _ if !status.is_success() => {
-                if let Some(wait) = retry_after {
-                    let (id, seconds) = (job.id, wait.as_secs());
-                    eprintln!("job {id}: the receiver asks for a pause of {seconds} s");
-                    // The attempt has failed, however the wait ends.
-                    let _ = tokio::time::timeout(wait, stopped.changed()).await;
-                }
-                CommandResult::Failed(error())
+
+        if status == StatusCode::GONE {
+            return WorkResult::GivenUp(describe_response(status, &body));
+        }
+        if !status.is_success() {
+            if let Some(wait) = retry_after {
+                eprintln!("job {}: the receiver asks for a pause of {} s", job.id, wait.as_secs());
+                // The attempt has failed, however the wait ends.
+                let _ = tokio::time::timeout(wait, stopped.changed()).await;
             }
-            (_, Ok(Ok(result))) => CommandResult::Succeeded(result.to_owned()),
-            (_, Ok(Err(_))) => CommandResult::Unreadable("the response is not UTF-8".to_owned()),
-            (_, Err(_)) => CommandResult::Unreadable(error()),
+            return WorkResult::Failed(describe_response(status, &body));
+        }
+        let Ok(bytes) = &body else {
+            return WorkResult::Unreadable(describe_response(status, &body));
+        };
+        match str::from_utf8(bytes) {
+            Ok(output) => WorkResult::Succeeded(output.to_owned()),
+            Err(_) => WorkResult::Unreadable("the response is not UTF-8".to_owned()),
         }
     }
 
-    /// Returns the body. Sets `head` as soon as it is known.
+    /// Returns the body of the response. Sets `head` as soon as it arrives, because the status counts
+    /// even if reading the body fails or times out.
     async fn send(&self, job: &Job, head: &mut Option<ResponseHead>) -> Result<Bytes, AnyError> {
-        let (key, body) = (job.key.as_deref().ok_or("the job has no key")?, job.payload.get());
-        let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+        let key = job.key.as_deref().ok_or("the job has no key")?;
+        let body = job.payload.get();
+        let timestamp = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let mut request = Request::post(self.url.clone())
             .header("content-type", "application/json")
             .header("user-agent", concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .header("idempotency-key", key)
             .header("webhook-id", key)
-            .header("webhook-timestamp", time)
-            .header("webhook-signature", signatures(&self.secrets, key, time, body))
+            .header("webhook-timestamp", timestamp)
+            .header("webhook-signature", signatures(&self.secrets, key, timestamp, body))
             .body(Bytes::from(body.to_owned()))?;
         request.headers_mut().extend(self.headers.clone());
+
         let stream = self.connector.connect(&self.url).await?;
         let response = exchange_with(stream, request, |response| {
-            let retry_after = response.headers().get(RETRY_AFTER);
-            let retry_after = retry_after
-                .and_then(|value| parse_retry_after(value.to_str().ok()?, SystemTime::now()));
+            let retry_after = read_retry_after(response.headers());
             *head = Some(ResponseHead { status: response.status(), retry_after });
             receive(response, RESPONSE_BYTES_MAX)
         });
@@ -209,11 +120,38 @@ impl Webhook {
     }
 }
 
+/// Returns the status with the body, or with the reason why the body is missing.
+fn describe_response(status: StatusCode, body: &Result<Bytes, String>) -> String {
+    let status = status.as_u16();
+    match body {
+        Ok(bytes) => format!("status {status}: {}", String::from_utf8_lossy(bytes).trim()),
+        Err(error) => format!("status {status}: {}", error.trim()),
+    }
+}
+
+fn read_retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    parse_retry_after(text, SystemTime::now())
+}
+
+/// `Retry-After` has seconds or a date (RFC 9110, section 10.2.3). Returns `None` for a past date.
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    let wait = match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => {
+            let date = httpdate::parse_http_date(text).ok()?;
+            date.duration_since(now).ok()?
+        }
+    };
+    Some(wait.min(RETRY_AFTER_MAX))
+}
+
 #[cfg(test)]
 mod tests {
+    use super::signing::parse_secrets;
     use super::*;
 
-    /// The library `standardwebhooks` for Python has made this signature.
+    /// The library `standardwebhooks` for Python produced this signature.
     #[test]
     fn each_secret_signs_as_in_standard_webhooks() {
         let secret = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3";

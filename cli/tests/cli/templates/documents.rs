@@ -1,4 +1,7 @@
-//! Runs the shell commands of docs/start/rust.md.
+//! Runs the tutorial docs/start/rust.md as a reader would.
+//!
+//! The code blocks of the page are joined into a bash script. A block of the kind `sh` is run, and a block with
+//! `file=NAME` is written to that file.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +13,7 @@ use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
-/// Gives the cluster free ports, and commands more time.
+/// The start of each script. It gives the cluster free ports, and commands more time.
 const PRELUDE: &str = r#"
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 quorate() {
@@ -28,6 +31,7 @@ struct CodeBlock {
     text: String,
 }
 
+/// Returns the fenced code blocks of a Markdown document.
 fn code_blocks(document: &str) -> Vec<CodeBlock> {
     let mut blocks: Vec<CodeBlock> = Vec::new();
     let mut is_open = false;
@@ -36,8 +40,7 @@ fn code_blocks(document: &str) -> Vec<CodeBlock> {
             Some(_) if is_open => is_open = false,
             Some(kind) => {
                 is_open = true;
-                let (kind, text) = (kind.to_owned(), String::new());
-                blocks.push(CodeBlock { kind, text });
+                blocks.push(CodeBlock { kind: kind.to_owned(), text: String::new() });
             }
             None if is_open => {
                 let block = blocks.last_mut().unwrap();
@@ -98,6 +101,9 @@ fn bash(folder: &Path, script: &str) -> Output {
 #[ignore = "soak"]
 fn walkthrough_works() {
     let dir = CrateDir::lock();
+
+    // Run the whole tutorial, with calls to the functions of `walkthrough.sh` between its steps. They send commands
+    // during the deployment and the rollback, and check the responses twice.
     let steps = script(TUTORIAL)
         .replacen("quorate dev --watch", "", 1)
         .replacen("quorate call", "wait_until_ready\nquorate call", 1)
@@ -106,8 +112,9 @@ fn walkthrough_works() {
     let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
     let output = bash(&dir.parent, &script);
     let stdout = succeeded("docs/start/rust.md", &output);
-    let rights = stdout.lines().filter(|line| line.ends_with("all of them right"));
-    assert_eq!(rights.count(), 2, "{stdout}");
+
+    let passed_checks = stdout.lines().filter(|line| line.ends_with("all of them right"));
+    assert_eq!(passed_checks.count(), 2, "{stdout}");
     assert!(stdout.contains("migration by the new module"), "{stdout}");
     let version_2 = stdout.lines().any(|line| line.starts_with(r#"{"value":"#));
     assert!(version_2, "{stdout}");
@@ -132,10 +139,14 @@ fn tutorial_replaces_a_module_when_it_is_saved() {
     let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
     // The cluster needs no second shell.
     let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");
+
+    // The block `console` shows an HTTP call and its response.
     let blocks = code_blocks(first_part);
     let console = blocks.iter().find(|block| block.kind == "console").unwrap();
     let (call, response) = console.text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
     let call = call.replace(":7450", ":$((PORT + 50))");
+
+    // Make that call before and after an edit of the module. Then run the tutorial's client program.
     let script = format!(
         "{PRINTED}{start}
         printed 1 ready

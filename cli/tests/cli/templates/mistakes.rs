@@ -1,4 +1,7 @@
-//! A mistake that fails in `cargo test` fails in the built module too.
+//! Checks that a mistake which fails in `cargo test` also fails in the built module.
+//!
+//! `quorate module build` must keep overflow checks, debug assertions and the checks of the library. The test
+//! builds a module with such mistakes, and runs it in the simulator.
 
 use std::fs;
 
@@ -6,6 +9,7 @@ use quorate_sim::Sim;
 
 use super::{CRATE, CrateDir, quorate, succeeded, target_dir};
 
+/// A module with mistakes: `withdraw` can overflow, and `FEES` is missing from `collections(..)`.
 const SOURCE: &str = r#"
 use quorate_guest::prelude::*;
 
@@ -42,14 +46,16 @@ fn built_module_has_the_checks_of_its_tests() {
         fs::write(dir.folder.join("src/lib.rs"), source).unwrap();
         quorate(&dir.folder, &["module", "build", "--offline"])
     };
-    // A project of 0.1.3 lacks this line.
+
+    // Remove a line that projects of release 0.1.3 lack. The checks must not depend on it.
     let manifest = dir.folder.join("Cargo.toml");
     let older = fs::read_to_string(&manifest).unwrap().replace("overflow-checks = true\n", "");
     fs::write(manifest, older).unwrap();
 
+    // Each mistake fails its command, and leaves no data. A correct command works.
     succeeded("quorate module build", &build(SOURCE));
-    let mut sim =
-        Sim::code(&fs::read(target_dir().join(format!("{CRATE}.wasm"))).unwrap()).unwrap();
+    let code = fs::read(target_dir().join(format!("{CRATE}.wasm"))).unwrap();
+    let mut sim = Sim::code(&code).unwrap();
     let session = sim.session(&[]);
     for (command, cause) in [
         (r#"{"withdraw":{"amount":5}}"#, "attempt to subtract with overflow"),
@@ -63,6 +69,7 @@ fn built_module_has_the_checks_of_its_tests() {
     assert!(sim.state().is_empty());
     sim.call_bytes(session, br#"{"withdraw":{"amount":4}}"#).unwrap();
 
+    // Two collections with the same name already fail the build.
     let doubled =
         build(&SOURCE.replace("\"fees\"", "\"funds\"").replace("(FUNDS)", "(FUNDS, FEES)"));
     let errors = String::from_utf8_lossy(&doubled.stderr);

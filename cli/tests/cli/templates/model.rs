@@ -1,11 +1,16 @@
-//! Runs the model test of `quorate-guest` in the engine, in a crate of `quorate new`.
+//! Runs the model test of `quorate-guest` as WebAssembly, in the engine.
+//!
+//! The model test is a module. Each of its commands takes a seed, applies random operations to the collections and
+//! to a plain map, and fails if they differ. Here, it is built in a crate of `quorate new`, and run with `quorate
+//! module run`.
 
 use std::{env, fs};
 
 use super::{CrateDir, quorate, succeeded, target_dir};
 
 const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model/module.rs");
-/// Only `quorate-guest` asks serde_json to read floats exactly.
+/// The dependencies of the model test. They leave out serde_json's feature for exact floats, because
+/// `quorate-guest` must turn it on.
 const DEPENDENCIES: &str = r#"[dependencies]
 postcard = { version = "1", default-features = false, features = ["alloc"] }
 quorate-guest = { path = "sdk/guest-sdk", features = ["bytes", "chrono", "decimal"] }
@@ -14,6 +19,7 @@ serde_json = "1"
 
 "#;
 
+/// Reads a number from an environment variable.
 fn number(variable: &str, default: u64) -> u64 {
     env::var(variable).map_or(default, |text| text.parse().unwrap())
 }
@@ -23,6 +29,8 @@ fn number(variable: &str, default: u64) -> u64 {
 fn collections_behave_like_a_plain_map_in_the_engine() {
     let dir = CrateDir::create("empty");
     let folder = &dir.folder;
+
+    // Replace the table `[dependencies]` and the source of the crate, and build it.
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
     let (head, rest) = manifest.split_once("[dependencies]").unwrap();
     let tail = &rest[rest.find("\n[").unwrap()..];
@@ -31,6 +39,7 @@ fn collections_behave_like_a_plain_map_in_the_engine() {
     let built = quorate(folder, &["module", "build", "--offline"]);
     succeeded("quorate module build", &built);
 
+    // Send one command for each seed.
     let first = number("QUORATE_SEED", 0);
     let seeds = (0..number("QUORATE_CASES", 1000)).map(|case| first.wrapping_add(case));
     let steps = seeds.map(|seed| format!(r#"{{"command":{{"payload":{{"json":{seed}}}}}}}"#));

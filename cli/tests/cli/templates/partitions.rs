@@ -1,4 +1,6 @@
-//! Runs the template `partitioned` with `quorate dev --watch --partitions`.
+//! Runs the template `partitioned`, a bank, with `quorate dev --watch --partitions`.
+//!
+//! That one process builds the module, runs four clusters, and relays the messages between them.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -18,6 +20,8 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
     fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock"), folder.join("Cargo.lock"))
         .unwrap();
     let port = free_ports().to_string();
+
+    // Returns the command that runs `count` partitions, always with the same data directory.
     let dev = |count: &str| {
         let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
         dev.args(["dev", "--watch", "--offline", "--data-dir", "data", "--client-port", &port]);
@@ -30,14 +34,17 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
         assert!(lines.any(|line| line.unwrap() == "ready"));
         (process, lines)
     };
+    // Runs a command line on the partition of `key`, and returns its output.
     let run = |key: &str, line: &str| {
         let line = format!("--service {CRATE} --partition {} {line}", partition_of(key, 4));
         let output = quorate(folder, &line.split(' ').collect::<Vec<_>>());
         succeeded(&line, &output);
         String::from_utf8(output.stdout).unwrap()
     };
+
+    // Transfers 30 from alice to an account in another partition, and waits for the expected balance there.
     let mut others = ["bob", "carol", "dave", "erin"].into_iter();
-    let to = others.find(|it| partition_of(it, 4) != partition_of("alice", 4)).unwrap();
+    let to = others.find(|name| partition_of(name, 4) != partition_of("alice", 4)).unwrap();
     let transfer = |expected: &str| {
         run("alice", &format!("call transfer from=alice to={to} amount=30"));
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -46,6 +53,7 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
         }
     };
 
+    // The first transfer arrives. Then the process is stopped.
     let (mut process, _lines) = start();
     run("alice", "call open account=alice");
     run(to, &format!("call open account={to}"));
@@ -54,6 +62,7 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
     process.signal(Signal::INT);
     assert!(process.wait().unwrap().success());
 
+    // The data cannot be used with another number of partitions. With the same number, transfers continue.
     assert_eq!(dev("2").status().unwrap().code(), Some(2));
     let _running = start();
     transfer("60");

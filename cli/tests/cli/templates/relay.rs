@@ -1,4 +1,9 @@
-//! Four partitions of the template `partitioned` and two relays, as real processes, with faults.
+//! Tests `quorate relay` under faults, with real processes.
+//!
+//! The template `partitioned` is a bank. A transfer to another partition debits the sender, and puts a message into
+//! an outbox. A relay carries the message to the receiving partition, which credits the money or sends it back. A
+//! *pair* is the sequence of messages from one partition to another. Most tests run four partitions of three nodes
+//! each, and two relays.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,11 +24,16 @@ use super::{CrateDir, quorate, succeeded};
 
 const PARTITIONS: u32 = 4;
 const ACCOUNTS: usize = 16;
+/// The initial balance of each account.
 const DEPOSIT: u64 = 1_000_000;
 
+/// The service `bank`.
 struct Bank {
+    /// The working directory of the CLI, with `services.toml`.
     directory: TempDir,
+    /// The code of the template.
     module: Vec<u8>,
+    /// The cluster of partition 1 is at index 0.
     clusters: Vec<Cluster>,
     relays: Vec<Process>,
 }
@@ -34,7 +44,7 @@ fn settings() -> Settings {
     Settings { election_timeout, ..Settings::default() }
 }
 
-/// Builds the template, or another source in its place.
+/// Builds the template, and returns its code. `source` replaces the template's `src/lib.rs`.
 fn build_module(source: Option<&str>) -> Vec<u8> {
     let dir = CrateDir::create("partitioned");
     if let Some(source) = source {
@@ -48,10 +58,16 @@ fn build_module(source: Option<&str>) -> Vec<u8> {
 }
 
 impl Bank {
+    /// Builds the module, but starts no process.
+    fn without_clusters() -> Self {
+        let directory = TempDir::new().unwrap();
+        let module = build_module(None);
+        Self { directory, module, clusters: Vec::new(), relays: Vec::new() }
+    }
+
     /// Starts the clusters and the relays, and opens the accounts.
     async fn start() -> Self {
-        let (directory, module) = (TempDir::new().unwrap(), build_module(None));
-        let mut bank = Self { directory, module, clusters: Vec::new(), relays: Vec::new() };
+        let mut bank = Self::without_clusters();
         for _ in 0..PARTITIONS {
             bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
         }
@@ -68,26 +84,29 @@ impl Bank {
 
     /// Writes the file of services, and starts the relays that read it.
     fn list_clusters(&mut self) {
-        let table = |it: &Cluster| {
-            format!("[[services.bank.partitions]]\nendpoints = {:?}\n", it.endpoints())
+        let table = |cluster: &Cluster| {
+            format!("[[services.bank.partitions]]\nendpoints = {:?}\n", cluster.endpoints())
         };
         let text: String = self.clusters.iter().map(table).collect();
         fs::write(self.directory.path().join("services.toml"), text).unwrap();
         self.relays = vec![self.relay(), self.relay()];
     }
 
+    /// Returns a command line of the CLI that finds `services.toml`.
     fn command(&self, line: &str) -> Command {
         let mut command = quorate_tests::quorate();
         command.args(line.split(' ')).current_dir(self.directory.path());
         command
     }
 
+    /// Starts a relay. Dropping the result kills it.
     fn relay(&self) -> Process {
         Process::spawn(&mut self.command("relay"))
     }
 
-    /// Returns the command that deploys the module with another hash for each version.
+    /// Returns the command that deploys the module to all partitions. Each version has a different hash.
     fn deployment(&self, version: u8) -> Command {
+        // The section's id and size, the name `v` with its length, and one byte of content.
         let custom_section = [0, 3, 1, b'v', version];
         let file = self.directory.path().join("bank.wasm");
         fs::write(file, [&self.module[..], &custom_section].concat()).unwrap();
@@ -103,12 +122,16 @@ impl Bank {
         self.clusters.iter().map(active).collect::<BTreeSet<_>>().len()
     }
 
-    /// Kills a deployment after its first activation. Returns its version.
+    /// Kills a deployment after its first activation, so that the partitions run two versions. Tries again if the
+    /// deployment has finished anyway. Returns the new version.
     async fn interrupt_deployment(&self) -> u8 {
         for version in 1..10 {
             let (deployment, lines) = Process::with_log(self.deployment(version));
             let activation = move || {
-                lines.iter().inspect(|it| println!("{it}")).any(|it| it.contains("is active since"))
+                lines
+                    .iter()
+                    .inspect(|line| println!("{line}"))
+                    .any(|line| line.contains("is active since"))
             };
             assert!(tokio::task::spawn_blocking(activation).await.unwrap());
             drop(deployment);
@@ -119,8 +142,10 @@ impl Bank {
         panic!("each deployment was faster than the signal");
     }
 
+    /// Connects a client to all partitions.
     async fn client(&self) -> PartitionedClient {
-        let builder = |it: &Cluster| Client::builder(it.endpoints()).call_timeout(DEADLINE);
+        let builder =
+            |cluster: &Cluster| Client::builder(cluster.endpoints()).call_timeout(DEADLINE);
         let client = PartitionedClient::new(self.clusters.iter().map(builder)).unwrap();
         client.connect().await.unwrap();
         client
@@ -138,10 +163,12 @@ impl Bank {
     }
 }
 
+/// Returns the name of an account.
 fn account(number: usize) -> String {
     format!("account-{number}")
 }
 
+/// Sends a command to the partition of `key`.
 async fn call(client: &PartitionedClient, key: &str, command: Value) {
     client.for_key(key).call_bytes(command.to_string().into_bytes()).await.unwrap();
 }
@@ -160,6 +187,7 @@ async fn balance(client: &PartitionedClient, account: &str) -> u64 {
     answer.await.as_u64().unwrap()
 }
 
+/// Waits until the outboxes of all partitions are empty.
 async fn wait_for_messages(client: &PartitionedClient) {
     for partition in client.partitions() {
         let is_empty = async || {
@@ -173,17 +201,21 @@ async fn wait_for_messages(client: &PartitionedClient) {
 /// Random transfers, and the balances that they must lead to.
 struct Load {
     balances: RefCell<[u64; ACCOUNTS]>,
+    /// The number of acknowledged transfers.
     count: Cell<u64>,
     is_running: Cell<bool>,
 }
 
 impl Load {
+    /// Sends one transfer after another between different partitions, until `is_running` is false.
     async fn run(&self, client: &PartitionedClient, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);
         while self.is_running.get() {
+            let from = random.usize(..ACCOUNTS);
             // A fifth of the receivers have no account, so their money must come back.
-            let (from, to) = (random.usize(..ACCOUNTS), random.usize(..ACCOUNTS * 5 / 4));
-            let [sender, receiver] = [from, to].map(|it| partition_of(&account(it), PARTITIONS));
+            let to = random.usize(..ACCOUNTS * 5 / 4);
+            let [sender, receiver] =
+                [from, to].map(|number| partition_of(&account(number), PARTITIONS));
             if sender == receiver {
                 continue;
             }
@@ -197,12 +229,15 @@ impl Load {
         }
     }
 
+    /// Waits for 100 more transfers.
     async fn wait_for_progress(&self) {
         let goal = self.count.get() + 100;
         wait_until("the transfers go on", async || self.count.get() >= goal).await;
     }
 }
 
+/// Kills the leader of each partition twice, and a relay each time. Halfway, it interrupts a deployment. Stops the
+/// load at the end.
 async fn cause_faults(bank: &mut Bank, load: &Load) {
     let mut version = 0;
     for round in 0..2 * PARTITIONS as usize {
@@ -210,6 +245,7 @@ async fn cause_faults(bank: &mut Bank, load: &Load) {
         if round == PARTITIONS as usize {
             version = bank.interrupt_deployment().await;
         }
+        // The assignment kills the old relay.
         bank.relays[round % 2] = bank.relay();
         let cluster = &mut bank.clusters[round % PARTITIONS as usize];
         let leader = cluster.wait_for_leader().await.unwrap();
@@ -218,6 +254,8 @@ async fn cause_faults(bank: &mut Bank, load: &Load) {
         cluster.restart_node(leader).unwrap();
         cluster.wait_until_ready(leader).await.unwrap();
     }
+
+    // Repeating the interrupted deployment brings all partitions to one version.
     assert_eq!(bank.versions(), 2);
     let mut deployment = bank.deployment(version);
     tokio::task::spawn_blocking(move || succeed(&mut deployment)).await.unwrap();
@@ -231,11 +269,14 @@ async fn cause_faults(bank: &mut Bank, load: &Load) {
 async fn money_outlives_killed_leaders_and_relays_and_an_interrupted_deployment() {
     let mut bank = Bank::start().await;
     let client = bank.client().await;
+
+    // Four tasks send transfers during the faults.
     let balances = RefCell::new([DEPOSIT; ACCOUNTS]);
     let load = Load { balances, count: Cell::new(0), is_running: Cell::new(true) };
     let transfers = join_all((0..4).map(|seed| load.run(&client, seed)));
     join(transfers, Box::pin(cause_faults(&mut bank, &load))).await;
 
+    // Once all messages have arrived, each transfer has taken effect exactly once.
     wait_for_messages(&client).await;
     println!("{} transfers", load.count.get());
     for (number, expected) in load.balances.take().into_iter().enumerate() {
@@ -251,10 +292,14 @@ async fn money_outlives_killed_leaders_and_relays_and_an_interrupted_deployment(
 #[ignore = "soak"]
 async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let mut bank = Bank::start().await;
+    // One account in each of the partitions 1, 2 and 3. Partition 2 will be restored.
     let [first, restored, third] = [1, 2, 3].map(|partition| {
-        (0..ACCOUNTS).map(account).find(|it| partition_of(it, PARTITIONS) == partition).unwrap()
+        (0..ACCOUNTS).map(account).find(|name| partition_of(name, PARTITIONS) == partition).unwrap()
     });
-    let (client, data) = (bank.client().await, TempDir::new().unwrap());
+    let client = bank.client().await;
+    let data = TempDir::new().unwrap();
+
+    // In an exchange, partition 2 receives 100 and sends 1. The snapshot has only the first of two exchanges.
     let exchange = async |client: &PartitionedClient| {
         transfer(client, &first, &restored, 100).await;
         transfer(client, &restored, &third, 1).await;
@@ -264,12 +309,15 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     succeed(&mut bank.command("--service bank --partition 2 snapshot save old.snapshot"));
     exchange(&client).await;
 
+    // Replace partition 2 with a cluster from the snapshot.
     let mut restore = bank.command("snapshot restore old.snapshot");
     succeed(restore.env("QUORATE_NODE__DATA_DIR", data.path().join("node-1")));
     let settings = Settings { nodes: 1, data: Some(data.path().to_owned()), ..settings() };
     bank.clusters[1] = Cluster::start_with(settings).await.unwrap();
     bank.list_clusters();
-    // Both pairs stop although no message waits: that of the restored receiver, and that of the restored sender.
+
+    // Although no message waits, two pairs stop: from 1 to 2, whose receiver was restored, and from 2 to 3, whose
+    // sender was restored.
     for receiver in [2, 3] {
         bank.wait_for_list(5, &format!("the messages to self {receiver} have stopped")).await;
     }
@@ -277,6 +325,7 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let status = succeed(&mut bank.clusters[0].quorate_command(&["cluster", "status"]));
     assert!(status.contains("the receiver was restored from an older backup"), "{status}");
 
+    // The pair from 1 to 3 still works, while the 10 for partition 2 wait in the outbox.
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
     transfer(&client, &first, &third, 1000).await;
@@ -284,6 +333,7 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     wait_for("the other pairs go on", has_arrived).await.unwrap();
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);
 
+    // After the operator resumes both pairs, the waiting message and a third exchange arrive.
     for (sender, partition) in [(&first, 2), (&restored, 3)] {
         let resume = json!({ "quorate.resume": { "service": "self", "partition": partition } });
         call(&client, sender, resume).await;
@@ -294,6 +344,7 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     bank.wait_for_list(0, "healthy").await;
 }
 
+/// An earlier version of the bank, which has no outbox.
 const WITHOUT_MESSAGES: &str = r#"
 use quorate_guest::prelude::*;
 
@@ -314,8 +365,8 @@ impl Bank {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_strands() {
-    let (directory, module) = (TempDir::new().unwrap(), build_module(None));
-    let mut bank = Bank { directory, module, clusters: Vec::new(), relays: Vec::new() };
+    // Two secure partitions. `services.toml` has the operator's identities, and `relay.toml` those of the relay.
+    let mut bank = Bank::without_clusters();
     fs::write(bank.directory.path().join("old.wasm"), build_module(Some(WITHOUT_MESSAGES)))
         .unwrap();
     for _ in 0..2 {
@@ -323,8 +374,9 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
         bank.clusters.push(Cluster::start_with(settings).await.unwrap());
     }
     for (file, identity) in [("services.toml", "keys/admin"), ("relay.toml", "relay")] {
-        let table = |it: &Cluster| {
-            let (endpoints, identity) = (it.endpoints(), it.folder().join(identity));
+        let table = |cluster: &Cluster| {
+            let endpoints = cluster.endpoints();
+            let identity = cluster.folder().join(identity);
             format!(
                 "[[services.bank.partitions]]\nendpoints = {endpoints:?}\nidentity = {identity:?}\n"
             )
@@ -334,6 +386,8 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     }
     let run =
         |line: &str| succeed(&mut bank.command(&format!("--service bank {line} --timeout 5m")));
+
+    // Admit the relay. Deploy the old module first, so that a rollback returns to it.
     for (number, cluster) in (1..).zip(&bank.clusters) {
         let out = cluster.folder().join("relay");
         run(&format!("--partition {number} access add relay --out {}", out.display()));
@@ -342,30 +396,38 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     }
     succeed(bank.deployment(0).arg("--break-clients"));
     run("generate ts --out bank.ts");
-    // alice is in partition 1, and carol in partition 2.
+
+    // alice is in partition 1, and carol in partition 2. No relay runs yet, so the message of the transfer waits.
     run("call open account=alice");
     run("call open account=carol");
     run("call deposit account=alice amount=9");
     run("call transfer from=alice to=carol amount=4");
 
+    // The relay may read the waiting messages, but the operator may not.
     let batch = r#"{"quorate.batch":{"service":"self","partition":0,"limit":1}}"#;
     let query = format!("--service bank --partition 1 query {batch}");
     assert_eq!(bank.command(&query).output().unwrap().status.code(), Some(1));
     succeed(&mut bank.command(&format!("--services relay.toml {query}")));
 
+    // The rollback strands the message. Both the list and the cluster's status say so.
     run("--partition 1 module rollback --break-clients --force");
     bank.wait_for_list(5, "the active module has no outbox").await;
     let sender = &bank.clusters[0];
     let via = ["--via", &sender.admin_address(sender.ids()[0]).to_string(), "cluster", "status"];
     let status = succeed(&mut sender.quorate_command(&via));
     assert!(status.contains("the active module has no outbox"), "{status}");
+
+    // A relay warns too, and its metrics show partition 1 as down.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let relay = bank.command(&format!("relay --services relay.toml --listen {address}"));
     let (_relay, lines) = Process::with_log(relay);
-    let warns = async || lines.try_iter().any(|it| it.contains("bank 1 of 2: messages wait, but"));
+    let warns =
+        async || lines.try_iter().any(|line| line.contains("bank 1 of 2: messages wait, but"));
     wait_until("the relay warns", warns).await;
+    // `expected` has the gauge of each sending partition: 1 for up, and 0 for down.
     let senders_up = async |expected: [u8; 2]| {
-        let (mut stream, mut metrics) = (TcpStream::connect(address).unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).unwrap();
+        let mut metrics = String::new();
         write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
         stream.read_to_string(&mut metrics).unwrap();
         (1..)
@@ -374,6 +436,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     };
     wait_until("the relay has asked both", async || senders_up([0, 1]).await).await;
 
+    // Once the module has its outbox again, the message arrives.
     succeed(bank.deployment(0).arg("--break-clients"));
     wait_until("the money arrives", async || run("query balance account=carol").trim() == "4")
         .await;

@@ -205,7 +205,7 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
     dev.edit("enum Command {", "enum Command { Clear(u32),");
     let output = dev.read_until(DEPLOYED);
     assert!(
-        output.contains("breaks existing clients: command Add has another encoding"),
+        output.contains("breaks existing clients: command Add has a different encoding"),
         "{output}"
     );
 

@@ -176,7 +176,8 @@ fn outcome_can_be_fetched_after_the_deadline() {
     // A call that was dropped before does not use up the outcome.
     let (reply, receiver) = oneshot::channel();
     drop(receiver);
-    let (request_id, deadline) = (RequestId(1), test.now + CALL_TIMEOUT);
+    let request_id = RequestId(1);
+    let deadline = test.now + CALL_TIMEOUT;
     test.event(SessionEvent::Outcome { request_id, deadline, reply });
     assert_eq!(test.outcome(1).try_recv(), Ok(applied(1)));
     let lost = CallError::OutcomeLost { request_id: RequestId(1) };
@@ -208,7 +209,8 @@ fn unclaimed_outcomes_are_limited() {
 fn pending_calls_are_limited() {
     let mut test = TestSession::connected();
     let error = |reason| Ok(Err(CallError::NotApplied { reason }));
-    let (bytes, bytes_max) = (COMMAND_BYTES_MAX + 1, COMMAND_BYTES_MAX);
+    let bytes = COMMAND_BYTES_MAX + 1;
+    let bytes_max = COMMAND_BYTES_MAX;
     let too_large = NotAppliedReason::TooLarge { bytes, bytes_max };
     assert_eq!(test.call(&vec![0; bytes]).try_recv(), error(too_large));
     let full: Vec<_> = (0..4).map(|_| test.call(&vec![0; bytes_max])).collect();

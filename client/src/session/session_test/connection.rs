@@ -1,4 +1,8 @@
-//! Connecting, reconnecting, and the end of a session.
+//! Tests of connecting, reconnecting, and the end of a session.
+//!
+//! Each test plays the nodes for a [`TestSession`], which has no sockets and a simulated clock. The
+//! session knows the endpoints `A` and `B`. `actions()` and `sent()` return what it has done since the
+//! last call.
 
 use super::*;
 
@@ -64,7 +68,8 @@ fn refusal_of_a_killed_leader_causes_no_pause() {
     let _connect = test.connect();
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
     let nonce = test.session_nonce();
-    let (reason, leader) = (RejectReason::NotLeader, Some(member(B)));
+    let reason = RejectReason::NotLeader;
+    let leader = Some(member(B));
     test.receive(ServerMessage::SessionRejected { nonce, reason, leader, message: String::new() });
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     let source = std::sync::Arc::new(std::io::Error::from(std::io::ErrorKind::ConnectionRefused));
@@ -212,7 +217,8 @@ fn refused_capabilities_end_the_session() {
     let mut test = TestSession::new();
     let mut connect = test.connect();
     let nonce = test.session_nonce();
-    let (reason, message) = (RejectReason::InvalidCapabilities, "no workers".to_owned());
+    let reason = RejectReason::InvalidCapabilities;
+    let message = "no workers".to_owned();
     let rejected =
         ServerMessage::SessionRejected { nonce, reason, leader: None, message: message.clone() };
     test.receive(rejected);
@@ -232,7 +238,8 @@ fn end_of_the_session_tells_which_commands_were_sent() {
         let mut unsent = test.call(b"b");
         test.closed(reason);
         let error = |request_id| CallError::SessionEnded { end: end.clone(), request_id };
-        let (unknown, not_applied) = (error(Some(RequestId(1))), error(None));
+        let unknown = error(Some(RequestId(1)));
+        let not_applied = error(None);
         assert!(unknown.is_outcome_unknown() && !not_applied.is_outcome_unknown());
         assert_eq!(sent.try_recv(), Ok(Err(unknown)));
         assert_eq!(unsent.try_recv(), Ok(Err(not_applied)));
@@ -362,7 +369,8 @@ fn cluster_without_an_acknowledged_command_ends_the_session() {
 fn newest_request_lets_the_cluster_detect_lost_history() {
     let mut test = TestSession::connected();
     for (id, created_at) in [(1, 10), (2, 20), (1, 10)] {
-        let (request, payload) = (RequestId(id), Vec::new());
+        let request = RequestId(id);
+        let payload = Vec::new();
         test.receive(ServerMessage::ServerRequest { request, created_at, payload });
     }
     test.event(SessionEvent::ConnectionLost(None));

@@ -131,7 +131,7 @@ fn pages_have_each_key_with_the_prefix_once() {
 fn list_of_collections_says_where_it_stopped_counting() {
     let list = |keys| {
         let list = collections(&mut state(keys), 2).unwrap();
-        let counts = list.collections.into_iter().map(|it| (it.name, it.keys, it.more));
+        let counts = list.collections.into_iter().map(|info| (info.name, info.keys, info.more));
         (counts.collect::<Vec<_>>(), list.complete)
     };
     let keys = [("a", "1"), ("a", "2"), ("a", "3"), ("ab", ""), ("-", "b")];

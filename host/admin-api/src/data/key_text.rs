@@ -101,12 +101,14 @@ fn show_string(string: &str) -> String {
 
 /// Returns true if a reader sees every character, and none of them is a quote or a backslash.
 fn is_visible(text: &str) -> bool {
-    !text.is_empty() && text.trim() == text && text.chars().all(|it| it.escape_debug().len() == 1)
+    !text.is_empty()
+        && text.trim() == text
+        && text.chars().all(|character| character.escape_debug().len() == 1)
 }
 
 /// Returns the encoded keys that `text` may mean. The first one is the inverse of [`show`].
 pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
-    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text).map(|it| it.0) };
+    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text).map(|(key, _)| key) };
     let integers = INTEGERS.iter().filter_map(|(name, _)| parse_other(&format!("{text}{name}")));
     let mut keys = Vec::new();
     for key in literal.into_iter().chain([encode_string(text)]).chain(integers) {

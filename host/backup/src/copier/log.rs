@@ -1,7 +1,14 @@
-//! Copies the log. Entries are appended to a timeline only together with the cluster's confirmation of its tip.
+//! Copies a cluster's log to one timeline, one segment in each round.
+//!
+//! The rule: entries are appended only if the same answer of the cluster confirms the timeline's tip (see
+//! [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
+//!
+//! - *Following*: each round asks for the tip and the entries after it, and appends them.
+//! - *Broken*: the timeline is empty, or the nodes have purged the tip. The copy waits until the other loop starts
+//!   a snapshot, and follows the log again from there.
+//! - *Ended*: the cluster has a different history, or has been replaced. [`LogCopy::follow`] returns.
 
 use std::cell::Cell;
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use quorate_runtime::drive::Instant;
@@ -14,35 +21,64 @@ use crate::names::{Name, SegmentName, TimelineId};
 use crate::object::{Frame, Object};
 use crate::tip::{Continuation, Tip, time_of};
 
-/// After a longer pause, and after any failure, the tip is read from the archive again. Another copier may have
-/// extended the timeline, by entries that the cluster has lost since.
+/// A cached tip that is older than this is read from the archive again, as it is after any failure. Another copier
+/// may have extended the timeline meanwhile, with entries that the cluster has since lost.
 const TIP_AGE_MAX: Duration = Duration::from_secs(30);
-/// Entries before a snapshot that are searched for one with operations.
+/// Number of entries before a snapshot that are searched for one with operations.
 const ANCHOR_DISTANCE_MAX: u64 = 16;
+const RECORD_SAVES_PER_REVIEW: u32 = 10;
 
 /// The reason why a timeline is not copied any further.
 pub(super) enum Ending {
-    /// The nodes belong to another cluster, or another copier has begun the next timeline.
+    /// The nodes belong to a different cluster, or another copier has begun the next timeline.
     Replaced,
+    /// The cluster's history differs from the timeline. The string says how.
     Diverged(String),
+}
+
+/// What to do after a round.
+enum Next {
+    /// More entries are waiting.
+    RepeatAtOnce,
+    Wait,
+    End(Ending),
+}
+
+impl Next {
+    fn diverged(reason: String) -> Self {
+        Self::End(Ending::Diverged(reason))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct ConfirmedTip {
+    tip: Tip,
+    /// The start of the request whose answer confirmed the tip.
+    asked_at: Instant,
+}
+
+/// A snapshot that the other loop is copying.
+#[derive(Clone, Copy)]
+pub(super) struct PendingSnapshot {
+    pub(super) index: u64,
+    pub(super) began_at: Instant,
 }
 
 pub(super) struct LogCopy<'a> {
     ledger: &'a Ledger<'a>,
     pub(super) timeline: TimelineId,
-    /// The tip, and when it was read or confirmed.
-    tip: Cell<Option<(Tip, Instant)>>,
-    /// The tip that the cluster confirmed last, and when the request for that began.
-    pub(super) confirmed: Cell<Option<(Tip, Instant)>>,
-    /// The log cannot continue without a new snapshot.
-    pub(super) is_broken: Cell<bool>,
-    /// Index of a snapshot that is being copied, and when it began. A broken log begins again there.
-    pub(super) restart: Cell<Option<(u64, Instant)>>,
-    /// Ends the pause between two requests.
-    pub(super) wake: Notify,
-    saved_at: Cell<Option<Instant>>,
-    /// The listing whose gaps were last asked for.
-    filled: Cell<Option<Instant>>,
+    /// The tip that the cluster confirmed last.
+    confirmed: Cell<Option<ConfirmedTip>>,
+    /// The tip for the next round. Each round takes it, and puts it back only once the cluster has confirmed it.
+    cached: Cell<Option<ConfirmedTip>>,
+    is_first_round: Cell<bool>,
+    is_broken: Cell<bool>,
+    pending_snapshot: Cell<Option<PendingSnapshot>>,
+    /// Ends the wait between two rounds.
+    wake: Notify,
+    record_saved_at: Cell<Option<Instant>>,
+    /// The time of the last listing whose gaps this copy has tried to fill.
+    filled_listing: Cell<Option<Instant>>,
 }
 
 impl<'a> LogCopy<'a> {
@@ -50,100 +86,130 @@ impl<'a> LogCopy<'a> {
         Self {
             ledger,
             timeline,
-            tip: Cell::default(),
             confirmed: Cell::default(),
+            cached: Cell::default(),
+            is_first_round: Cell::new(true),
             is_broken: Cell::default(),
-            restart: Cell::default(),
+            pending_snapshot: Cell::default(),
             wake: Notify::new(),
-            saved_at: Cell::default(),
-            filled: Cell::default(),
+            record_saved_at: Cell::default(),
+            filled_listing: Cell::default(),
         }
     }
 
-    /// Returns the tip if it is at `index` or later, and the cluster has confirmed it since `moment`.
-    pub(super) fn reached(&self, index: u64, moment: Instant) -> Option<Tip> {
-        self.confirmed.get().filter(|(tip, at)| tip.last >= index && *at >= moment).map(|it| it.0)
+    /// Returns true if the log cannot continue without a new snapshot.
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken.get()
     }
 
+    /// Returns the tip that the cluster confirmed last.
+    pub(super) fn confirmed_tip(&self) -> Option<Tip> {
+        self.confirmed.get().map(|confirmed| confirmed.tip)
+    }
+
+    /// Returns the tip if it includes the snapshot's entry, and was confirmed after the snapshot began.
+    pub(super) fn tip_that_reaches(&self, snapshot: PendingSnapshot) -> Option<Tip> {
+        let ConfirmedTip { tip, asked_at } = self.confirmed.get()?;
+        if tip.last >= snapshot.index && asked_at >= snapshot.began_at { Some(tip) } else { None }
+    }
+
+    /// Announces a snapshot, at which a broken log can restart. Starts the next round at once.
+    pub(super) fn snapshot_began(&self, snapshot: PendingSnapshot) {
+        self.pending_snapshot.set(Some(snapshot));
+        self.wake.notify_one();
+    }
+
+    pub(super) fn snapshot_ended(&self) {
+        self.pending_snapshot.set(None);
+    }
+
+    /// Copies entries until the cluster leaves the timeline. Logs failures, and tries again.
     pub(super) async fn follow(&self) -> Ending {
         let copier = self.ledger.copier;
-        let mut is_listed = true;
         loop {
-            let began = copier.driver.now();
-            match self.copy_segment(std::mem::take(&mut is_listed)).await {
-                Ok(Break(ending)) => return ending,
-                Ok(Continue(true)) => continue,
-                Ok(Continue(false)) => {}
+            let began_at = copier.driver.now();
+            match self.run_round().await {
+                Ok(Next::End(ending)) => return ending,
+                Ok(Next::RepeatAtOnce) => continue,
+                Ok(Next::Wait) => {}
                 Err(error) => copier.note_failure(&error),
             }
-            let pause = copier.policy.interval.saturating_sub(copier.since(began));
+            let delay = copier.policy.interval.saturating_sub(copier.since(began_at));
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
-                () = copier.driver.sleep(pause) => {}
+                () = copier.driver.sleep(delay) => {}
             }
         }
     }
 
-    /// Continues with true if more entries are waiting. With `is_listed`, the ledger is up to date.
-    async fn copy_segment(&self, is_listed: bool) -> Result<ControlFlow<Ending, bool>> {
-        let (copier, cluster) = (self.ledger.copier, self.timeline.cluster);
-        let mut tip = self.tip.take().filter(|it| copier.since(it.1) < TIP_AGE_MAX).map(|it| it.0);
-        if tip.is_none() {
-            if !is_listed && self.is_replaced().await? {
-                return Ok(Break(Ending::Replaced));
-            }
-            tip = self.read_tip().await?;
+    /// Finds the timeline's tip, and continues from there.
+    async fn run_round(&self) -> Result<Next> {
+        if let Some(cached) = self.cached.take()
+            && self.ledger.copier.since(cached.asked_at) < TIP_AGE_MAX
+        {
+            return self.copy_after(cached.tip).await;
         }
-        let (asked_at, end) = (copier.driver.now(), self.ledger.contents().end(self.timeline));
-        let diverged = |why: String| Ok(Break(Ending::Diverged(why)));
-        let Some(mut tip) = tip else {
-            return match end {
-                Some(end) => diverged(format!("the archive has no entry {end} to compare")),
-                None => self.begin_again(None).await,
-            };
-        };
-        let (mut has_more, mut complete) = (false, None);
-        match tip.follow(copier.source, cluster).await? {
+        // Just before the first round, the copier has connected and has listed the archive.
+        let is_first_round = self.is_first_round.replace(false);
+        if !is_first_round && self.is_replaced().await? {
+            return Ok(Next::End(Ending::Replaced));
+        }
+        if let Some(tip) = self.read_tip().await? {
+            return self.copy_after(tip).await;
+        }
+        match self.archive_end() {
+            Some(end) => Ok(Next::diverged(format!("the archive has no entry {end} to compare"))),
+            None => self.restart_at_snapshot(None).await,
+        }
+    }
+
+    /// Asks the cluster to confirm `tip`, and appends the entries that follow it.
+    async fn copy_after(&self, tip: Tip) -> Result<Next> {
+        let asked_at = self.ledger.copier.driver.now();
+        let end = self.archive_end();
+        let next = match self.ask_after(tip).await? {
             Continuation::Entries { segment, is_full } => {
-                (tip, has_more) = (self.append(tip, segment).await?, is_full);
+                let new_tip = self.append(tip, segment).await?;
+                self.note_confirmed(new_tip, asked_at, None);
+                if is_full { Next::RepeatAtOnce } else { Next::Wait }
             }
-            Continuation::Nothing { is_complete } => complete = is_complete.then_some(asked_at),
-            Continuation::Behind => {
-                let contact = copier.source.connect().await?;
-                return match contact.last_index.filter(|_| contact.cluster == cluster) {
-                    Some(last) if last < tip.last => diverged(format!(
-                        "the cluster went back from entry {} to {last}, as if its disks were put back",
-                        tip.last
-                    )),
-                    _ => Err(Error::Cluster(format!("no node has applied entry {}", tip.last))),
-                };
+            Continuation::Nothing { is_complete } => {
+                let complete_at = if is_complete { Some(asked_at) } else { None };
+                self.note_confirmed(tip, asked_at, complete_at);
+                Next::Wait
             }
+            Continuation::Behind => return self.check_for_rollback(tip).await,
             Continuation::Diverged => {
-                return diverged(format!(
-                    "the cluster has another entry {} than the archive, as if its disks were put back",
+                return Ok(Next::diverged(format!(
+                    "the cluster's entry {} differs from the archive's, as if its disks were put back",
                     tip.last
-                ));
+                )));
             }
-            Continuation::Purged => return self.begin_again(end).await,
-        }
-        self.note_confirmed(tip, asked_at, complete);
-        if self.filled.replace(Some(self.ledger.listed_at.get()))
-            != Some(self.ledger.listed_at.get())
-        {
-            self.fill_gaps().await?;
-        }
-        if self
-            .saved_at
-            .get()
-            .is_none_or(|at| copier.since(at) >= copier.policy.review_interval / 10)
-        {
-            self.saved_at.set(Some(asked_at));
-            self.ledger.save().await?;
-        }
-        Ok(Continue(has_more))
+            Continuation::Purged => return self.restart_at_snapshot(end).await,
+        };
+        self.fill_gaps_once_per_listing().await?;
+        self.save_record_if_due(asked_at).await?;
+        Ok(next)
     }
 
+    /// Finds out why no node has applied the tip. Either the cluster has lost the entry, which ends the timeline, or
+    /// the nodes that answer are behind, which is an error that may pass.
+    async fn check_for_rollback(&self, tip: Tip) -> Result<Next> {
+        let contact = self.ledger.copier.source.connect().await?;
+        if contact.cluster == self.timeline.cluster
+            && let Some(last) = contact.last_index
+            && last < tip.last
+        {
+            return Ok(Next::diverged(format!(
+                "the cluster went back from entry {} to {last}, as if its disks were put back",
+                tip.last
+            )));
+        }
+        Err(Error::Cluster(format!("no node has applied entry {}", tip.last)))
+    }
+
+    /// Returns true for [`Ending::Replaced`]. Otherwise the ledger is up to date afterwards.
     async fn is_replaced(&self) -> Result<bool> {
         let cluster = self.ledger.copier.source.connect().await?.cluster;
         if cluster != self.timeline.cluster {
@@ -151,82 +217,114 @@ impl<'a> LogCopy<'a> {
             return Ok(true);
         }
         self.ledger.refresh().await?;
-        Ok(self.ledger.newest_of(cluster) > Some(self.timeline))
+        let newest = self.ledger.contents().newest_of(cluster);
+        Ok(newest > Some(self.timeline))
     }
 
-    /// Returns `None` if the timeline is empty, or ends with a snapshot whose entry it lacks.
+    /// Reads the tip from the record, or else from the last segment. Returns `None` if the timeline is empty, or if no
+    /// segment has its last entry.
     async fn read_tip(&self) -> Result<Option<Tip>> {
         loop {
-            let (recorded, last, end) = {
-                let contents = self.ledger.contents();
-                let segments = contents.catalog(self.timeline).segments.keys();
-                let last = segments.max_by_key(|segment| segment.last).copied();
-                (contents.promise(self.timeline).tip, last, contents.end(self.timeline))
-            };
-            if let Some(tip) = recorded.filter(|tip| Some(tip.last) == end && !tip.is_empty()) {
+            let Some(end) = self.archive_end() else { return Ok(None) };
+            let recorded = self.ledger.contents().promise(self.timeline).tip;
+            if let Some(tip) = recorded
+                && tip.last == end
+                && !tip.is_empty()
+            {
                 return Ok(Some(tip));
             }
-            let Some(last) = last.filter(|last| Some(last.last) == end) else { return Ok(None) };
-            if let Some(object) = self.ledger.read(self.timeline, Name::Segment(last)).await? {
+            let Some(segment) = self.segment_ending_at(end) else { return Ok(None) };
+            let name = Name::Segment(segment);
+            if let Some(object) = self.ledger.read(self.timeline, name).await? {
                 return Ok(object.tip);
             }
-            if self.ledger.contents().catalog(self.timeline).segments.contains_key(&last) {
-                return Err(Error::missing(Name::Segment(last).path(self.timeline)));
+            // The failed read should have removed the segment from the listing. If it has, try again without it.
+            let is_still_listed =
+                self.ledger.contents().catalog(self.timeline).segments.contains_key(&segment);
+            if is_still_listed {
+                return Err(Error::missing(name.path(self.timeline)));
             }
         }
     }
 
-    /// Begins the log at the snapshot that is being copied. Nothing connects it with the entries up to `end`.
-    async fn begin_again(&self, end: Option<u64>) -> Result<ControlFlow<Ending, bool>> {
+    /// Marks the log as broken, and restarts it at the snapshot that is being copied, if there is one. `end` is the
+    /// last entry of the timeline so far. A gap remains between that entry and the snapshot.
+    async fn restart_at_snapshot(&self, end: Option<u64>) -> Result<Next> {
         let copier = self.ledger.copier;
-        if let (false, Some(end)) = (self.is_broken.replace(true), end) {
-            let text =
-                "was purged before its successor was copied; the archive continues with a snapshot";
-            copier.note_failure(&Error::Cluster(format!("entry {end} {text}")));
+        let was_broken = self.is_broken.replace(true);
+        if !was_broken && let Some(end) = end {
+            copier.note_failure(&Error::Cluster(format!(
+                "entry {end} was purged before its successor was copied; the archive continues with a snapshot"
+            )));
         }
-        let restart =
-            self.restart.get().filter(|(index, began)| self.reached(*index, *began).is_none());
-        let Some((index, _)) = restart else { return Ok(Continue(false)) };
-        if let Some(end) = end.filter(|end| *end >= index) {
-            return Ok(Break(Ending::Diverged(format!("the cluster cannot confirm entry {end}"))));
+        let Some(snapshot) = self.pending_snapshot.get() else { return Ok(Next::Wait) };
+        if self.tip_that_reaches(snapshot).is_some() {
+            // The log broke after this snapshot, and needs a later one.
+            return Ok(Next::Wait);
         }
-        // The first tip needs an entry with operations, and must not touch the entries before the gap.
-        let (asked_at, mut found) = (copier.driver.now(), None);
-        let first = index.saturating_sub(ANCHOR_DISTANCE_MAX).max(end.map_or(0, |end| end + 1));
-        for before in (first..index).rev().map(|before| Tip::after(before, 0)) {
-            let answer = before.follow(copier.source, self.timeline.cluster).await?;
-            let Continuation::Entries { segment, .. } = answer else { break };
-            let is_enough = segment.entries.iter().any(|it| time_of(&it.entry) > 0);
-            found = Some((before, segment));
-            if is_enough {
+        if let Some(end) = end
+            && end >= snapshot.index
+        {
+            return Ok(Next::diverged(format!("the cluster cannot confirm entry {end}")));
+        }
+        let asked_at = copier.driver.now();
+        let tip = self.copy_anchor(snapshot.index, end).await?;
+        self.note_confirmed(tip, asked_at, None);
+        Ok(Next::Wait)
+    }
+
+    /// Copies the first segment after a restart, and returns its tip.
+    ///
+    /// A tip proves something only if it has an entry with operations. So this searches backwards from the snapshot
+    /// for such an entry, but stays clear of the entries up to `end`, so that the gap remains visible.
+    async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
+        let mut lowest = snapshot_index.saturating_sub(ANCHOR_DISTANCE_MAX);
+        if let Some(end) = end {
+            lowest = lowest.max(end + 1);
+        }
+        let mut found = None;
+        for index in (lowest..snapshot_index).rev() {
+            let start = Tip::after(index, 0);
+            let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
+            let has_operations =
+                segment.entries.iter().any(|committed| time_of(&committed.entry) > 0);
+            found = Some((start, segment));
+            if has_operations {
                 break;
             }
         }
-        let tip = match found {
-            Some((before, segment)) => self.append(before, segment).await?,
-            None => Tip::after(index, 0),
-        };
-        self.note_confirmed(tip, asked_at, None);
-        Ok(Continue(false))
+        match found {
+            Some((start, segment)) => self.append(start, segment).await,
+            None => Ok(Tip::after(snapshot_index, 0)),
+        }
     }
 
-    fn note_confirmed(&self, tip: Tip, asked_at: Instant, complete: Option<Instant>) {
+    fn note_confirmed(&self, tip: Tip, asked_at: Instant, complete_at: Option<Instant>) {
+        let confirmed = Some(ConfirmedTip { tip, asked_at });
         self.is_broken.set(false);
-        self.tip.set(Some((tip, asked_at)));
-        self.confirmed.set(Some((tip, asked_at)));
-        self.ledger.confirm(tip, complete);
+        self.cached.set(confirmed);
+        self.confirmed.set(confirmed);
+        self.ledger.confirm(tip, complete_at);
     }
 
-    /// Copies lost entries again, as far as a node still has them. The cluster has confirmed a later entry.
-    async fn fill_gaps(&self) -> Result<()> {
+    /// Copies lost entries again, as far as a node still has them. Call this only after the cluster has confirmed the
+    /// tip, which proves that its earlier entries belong to this timeline.
+    async fn fill_gaps_once_per_listing(&self) -> Result<()> {
+        let listing = Some(self.ledger.listed_at());
+        if self.filled_listing.get() == listing {
+            return Ok(());
+        }
+        self.filled_listing.set(listing);
         let spans = self.ledger.contents().catalog(self.timeline).spans();
-        let end = self.ledger.contents().end(self.timeline);
-        let ends = spans.iter().skip(1).map(|span| span.first).chain(end);
-        for (span, end) in spans.iter().zip(ends) {
+        let Some(end) = self.archive_end() else { return Ok(()) };
+        for (number, span) in spans.iter().enumerate() {
+            let gap_end = match spans.get(number + 1) {
+                Some(next_span) => next_span.first,
+                None => end,
+            };
             let mut tip = Tip::after(span.last, span.to_us);
-            while tip.last < end
-                && let Continuation::Entries { segment, .. } =
-                    tip.follow(self.ledger.copier.source, self.timeline.cluster).await?
+            while tip.last < gap_end
+                && let Continuation::Entries { segment, .. } = self.ask_after(tip).await?
             {
                 tracing::info!(from = segment.first(), "copying lost entries again");
                 tip = self.append(tip, segment).await?;
@@ -235,13 +333,41 @@ impl<'a> LogCopy<'a> {
         Ok(())
     }
 
+    async fn save_record_if_due(&self, round_began_at: Instant) -> Result<()> {
+        let copier = self.ledger.copier;
+        let interval = copier.policy.review_interval / RECORD_SAVES_PER_REVIEW;
+        let saved_at = self.record_saved_at.get();
+        if saved_at.is_some_and(|saved_at| copier.since(saved_at) < interval) {
+            return Ok(());
+        }
+        self.record_saved_at.set(Some(round_began_at));
+        self.ledger.save_record().await
+    }
+
     /// Writes the entries that follow `tip`, and returns the new tip.
     async fn append(&self, tip: Tip, segment: Segment) -> Result<Tip> {
-        let (first, tip) = (segment.first(), tip.extended(&segment.entries));
-        let name = Name::Segment(SegmentName { first, last: tip.last, time_us: tip.time_us });
-        let frame = Frame::plain(tip.last, segment.encode().into());
+        let new_tip = tip.extended(&segment.entries);
+        let name =
+            SegmentName { first: segment.first(), last: new_tip.last, time_us: new_tip.time_us };
+        let frame = Frame::plain(new_tip.last, segment.encode().into());
         let frames = self.ledger.seal(self.timeline, vec![frame]).await?;
-        self.ledger.put(self.timeline, name, Some(Object { tip: Some(tip), frames })).await?;
-        Ok(tip)
+        let object = Object { tip: Some(new_tip), frames };
+        self.ledger.put(self.timeline, Name::Segment(name), Some(object)).await?;
+        Ok(new_tip)
+    }
+
+    async fn ask_after(&self, tip: Tip) -> Result<Continuation> {
+        tip.follow(self.ledger.copier.source, self.timeline.cluster).await
+    }
+
+    /// Returns the last entry that the timeline has, or had.
+    fn archive_end(&self) -> Option<u64> {
+        self.ledger.contents().end(self.timeline)
+    }
+
+    fn segment_ending_at(&self, index: u64) -> Option<SegmentName> {
+        let contents = self.ledger.contents();
+        let mut segments = contents.catalog(self.timeline).segments.keys();
+        segments.rfind(|segment| segment.last == index).copied()
     }
 }

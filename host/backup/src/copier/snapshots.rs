@@ -1,4 +1,7 @@
-//! Decides when a snapshot is due, and copies it.
+//! Decides when a snapshot is due, and copies it from a node to the archive.
+//!
+//! The snapshot's chunks are written first, packed into parts. Then the copy waits until the log has reached the
+//! snapshot's entry. Only then is the empty object written that marks the snapshot as complete.
 
 use std::time::Duration;
 
@@ -6,75 +9,82 @@ use quorate_core::keys;
 use quorate_core::records::{Record as _, StateMeta};
 use quorate_core::snapshot::{SnapshotDecoder, checked_payload};
 
-use super::SourceSnapshot;
 use super::ledger::Ledger;
-use super::log::LogCopy;
+use super::log::{LogCopy, PendingSnapshot};
 use crate::error::{Error, Result};
 use crate::names::{ClusterId, Name, SnapshotName, TimelineId, Upload};
 use crate::object::{FULL_OBJECT_BYTES, Frame, Object};
+use crate::source::SourceSnapshot;
+use crate::time::DAY_US;
+use crate::tip::Tip;
 
-const DAY_US: u64 = 24 * 3_600_000_000;
-/// Pauses while a snapshot waits for the log.
-const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+/// The backoff between two checks of whether the log has reached a snapshot.
+const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
+const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
-    let (contents, copier) = (ledger.contents(), ledger.copier);
+    let contents = ledger.contents();
     let catalog = contents.catalog(log.timeline);
-    let (Some(snapshot), Some(span)) = (catalog.snapshots.last(), catalog.spans().pop()) else {
+    let Some(newest) = catalog.snapshots.last() else { return true };
+    let Some(span) = catalog.newest_span() else { return true };
+    if log.is_broken() {
         return true;
-    };
-    let Some((tip, _)) = log.confirmed.get() else { return log.is_broken.get() };
+    }
+    let Some(tip) = log.confirmed_tip() else { return false };
+
+    let has_gap_before_tip = span.last < tip.last;
+    let has_lost_part = catalog.missing_part().is_some();
+
+    // Take a snapshot every day, or more often if the retention is shorter.
     let interval_us = contents.promise(log.timeline).keep_us.unwrap_or(DAY_US).min(DAY_US);
-    // The time of an idle cluster stands still, so the time of the upload counts too.
-    let is_recent =
-        |it: &SnapshotName| it.upload.id.abs_diff(copier.driver.wall_us()) < interval_us;
-    let log_bytes: u64 = catalog.segments_after(snapshot.upload.index).map(|it| it.1).sum();
-    log.is_broken.get()
-        || span.last < tip.last
-        || catalog.missing_part().is_some()
-        || span.to_us.saturating_sub(snapshot.time_us) >= interval_us
-        || !catalog.snapshots.iter().any(is_recent)
-        || log_bytes > copier.policy.log_bytes_max.max(catalog.bytes_of(snapshot))
+    let is_old = span.to_us.saturating_sub(newest.time_us) >= interval_us;
+    // The replicated time of an idle cluster stands still, so the time of the upload, which is its id, counts too.
+    let wall_us = ledger.copier.driver.wall_us();
+    let has_recent_upload =
+        catalog.snapshots.iter().any(|snapshot| snapshot.upload.id.abs_diff(wall_us) < interval_us);
+
+    let log_bytes: u64 = catalog.segments_after(newest.upload.index).map(|(_, bytes)| bytes).sum();
+    let is_log_long = log_bytes > ledger.copier.policy.log_bytes_max.max(catalog.bytes_of(newest));
+
+    has_gap_before_tip || has_lost_part || is_old || !has_recent_upload || is_log_long
 }
 
 pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
-    let (driver, timeline) = (ledger.copier.driver, log.timeline);
-    let missing = ledger.contents().catalog(timeline).missing_part();
-    if let Some(part) = missing {
+    let driver = ledger.copier.driver;
+    let timeline = log.timeline;
+    let missing_part = ledger.contents().catalog(timeline).missing_part();
+    if let Some(part) = missing_part {
         ledger.copier.note_failure(&Error::missing(part.path(timeline)));
     }
+
     let snapshot = ledger.copier.source.begin_snapshot().await?;
+    // The random bits keep two copiers from choosing the same id.
     let id = driver.wall_us() ^ u64::from(u16::from_be_bytes(driver.random()));
-    let (upload, began) = (Upload { index: snapshot.index(), id }, driver.now());
-    log.restart.set(Some((upload.index, began)));
-    log.wake.notify_one();
+    let upload = Upload { index: snapshot.index(), id };
+    let pending = PendingSnapshot { index: upload.index, began_at: driver.now() };
+
+    log.snapshot_began(pending);
     let copying = async {
         let name = copy_parts(ledger, timeline, &*snapshot, upload).await?;
-        // The snapshot belongs to this timeline if the log reaches its entry while its node keeps running.
-        let (mut pause, pause_max) = POLL_PAUSES;
-        loop {
-            let reached = log.reached(upload.index, began);
-            snapshot.chunks().await?;
-            if let Some(tip) = reached {
-                return Ok::<_, Error>((name, tip));
-            }
-            driver.sleep(pause).await;
-            pause = (2 * pause).min(pause_max);
-        }
+        let tip = wait_for_log(ledger, log, &*snapshot, pending).await?;
+        Ok::<_, Error>((name, tip))
     };
     let copied = copying.await;
-    log.restart.set(None);
+    log.snapshot_ended();
     snapshot.end().await;
     if copied.is_err() {
-        abandon(ledger, timeline, upload).await;
+        delete_parts(ledger, timeline, upload).await;
     }
     let (name, tip) = copied?;
+
+    // This empty object marks the snapshot as complete.
     ledger.put(timeline, Name::Snapshot(name), None).await?;
     ledger.confirm(tip, None);
     tracing::info!(index = upload.index, "copied a snapshot");
-    ledger.save().await
+    ledger.save_record().await
 }
 
+/// Writes the snapshot's chunks to the archive, several in each part. Returns the name that will mark it as complete.
 async fn copy_parts(
     ledger: &Ledger<'_>,
     timeline: TimelineId,
@@ -82,7 +92,8 @@ async fn copy_parts(
     upload: Upload,
 ) -> Result<SnapshotName> {
     let chunks = snapshot.chunks().await?;
-    let (mut name, mut part) = (SnapshotName { upload, parts: 0, time_us: 0 }, Object::default());
+    let mut name = SnapshotName { upload, parts: 0, time_us: 0 };
+    let mut part = Object::default();
     for number in 0..chunks {
         let chunk = snapshot.chunk(number).await?;
         let wrong = || Error::Cluster(format!("a node sent a wrong chunk {number} of a snapshot"));
@@ -90,30 +101,56 @@ async fn copy_parts(
         if number == 0 {
             name.time_us = time_of_snapshot(&chunk, timeline.cluster).ok_or_else(wrong)?;
         }
-        part.frames.extend(ledger.seal(timeline, vec![Frame::plain(number, chunk)]).await?);
-        let bytes: u64 = part.frames.iter().map(|frame| frame.bytes.len() as u64).sum();
-        if bytes >= FULL_OBJECT_BYTES || number + 1 == chunks {
-            let part = std::mem::take(&mut part);
-            ledger.put(timeline, Name::Part(upload, name.parts), Some(part)).await?;
+        let sealed = ledger.seal(timeline, vec![Frame::plain(number, chunk)]).await?;
+        part.frames.extend(sealed);
+        let part_bytes: u64 = part.frames.iter().map(|frame| frame.bytes.len() as u64).sum();
+        let is_last_chunk = number + 1 == chunks;
+        if part_bytes >= FULL_OBJECT_BYTES || is_last_chunk {
+            let full_part = std::mem::take(&mut part);
+            ledger.put(timeline, Name::Part(upload, name.parts), Some(full_part)).await?;
             name.parts += 1;
         }
     }
     Ok(name)
 }
 
-/// Returns `None` if the snapshot belongs to another cluster, or has no data yet.
-fn time_of_snapshot(first_chunk: &[u8], cluster: ClusterId) -> Option<u64> {
-    let (mut decoder, header) = SnapshotDecoder::open(first_chunk).ok()?;
-    let record = decoder.next_record().ok()??;
-    let meta = StateMeta::from_bytes(&record.value).ok()?;
-    (header.cluster == cluster.0 && record.key == keys::META).then_some(meta.time_us)
+/// Waits until the copied log reaches the snapshot's entry, and returns the tip. If the snapshot's node has kept
+/// running all that time, the snapshot has the same history as the log.
+async fn wait_for_log(
+    ledger: &Ledger<'_>,
+    log: &LogCopy<'_>,
+    snapshot: &dyn SourceSnapshot,
+    pending: PendingSnapshot,
+) -> Result<Tip> {
+    let mut delay = POLL_DELAY_MIN;
+    loop {
+        let tip = log.tip_that_reaches(pending);
+        // Fails if the node has stopped. This must come after the tip was read.
+        snapshot.chunks().await?;
+        if let Some(tip) = tip {
+            return Ok(tip);
+        }
+        ledger.copier.driver.sleep(delay).await;
+        delay = (2 * delay).min(POLL_DELAY_MAX);
+    }
 }
 
-/// Deletes the parts of a failed upload. Those that stay expire later.
-async fn abandon(ledger: &Ledger<'_>, timeline: TimelineId, upload: Upload) {
-    let parts =
-        ledger.contents().catalog(timeline).parts.range((upload, 0)..(upload, u64::MAX)).count();
-    for number in 0..parts as u64 {
+/// Returns `None` if the snapshot belongs to a different cluster, or has no data yet.
+fn time_of_snapshot(first_chunk: &[u8], cluster: ClusterId) -> Option<u64> {
+    let (mut decoder, header) = SnapshotDecoder::open(first_chunk).ok()?;
+    let first_record = decoder.next_record().ok()??;
+    if header.cluster != cluster.0 || first_record.key != keys::META {
+        return None;
+    }
+    let meta = StateMeta::from_bytes(&first_record.value).ok()?;
+    Some(meta.time_us)
+}
+
+/// Deletes the parts of a failed upload. If that fails too, the retention deletes them later.
+async fn delete_parts(ledger: &Ledger<'_>, timeline: TimelineId, upload: Upload) {
+    let all_numbers = (upload, 0)..(upload, u64::MAX);
+    let written = ledger.contents().catalog(timeline).parts.range(all_numbers).count();
+    for number in 0..written as u64 {
         if ledger.delete(timeline, Name::Part(upload, number)).await.is_err() {
             break;
         }

@@ -1,4 +1,6 @@
-//! An archive in a directory. Only its owner can read it.
+//! Stores an archive in a directory, with a file for each object. Only the directory's owner can read it.
+//!
+//! A file is written in `incoming/`, synced, and then renamed. So a crash never leaves a partial object.
 
 #![allow(clippy::disallowed_methods, reason = "simulations keep their archive in memory")]
 
@@ -44,13 +46,9 @@ impl Directory {
         }
         let incoming = root.join(INCOMING);
         create_durably(&incoming)?;
+        // Fail early if the directory is not writable.
         NamedTempFile::new_in(&incoming)?;
-        for file in fs::read_dir(incoming)?.flatten() {
-            let modified = file.metadata().and_then(|metadata| metadata.modified());
-            if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > INCOMING_AGE_MAX)) {
-                if_present(fs::remove_file(file.path()))?;
-            }
-        }
+        remove_abandoned_files(&incoming)?;
         Ok(Self(root))
     }
 }
@@ -58,20 +56,9 @@ impl Directory {
 #[async_trait(?Send)]
 impl Store for Directory {
     async fn put(&self, path: &str, bytes: Bytes) -> io::Result<()> {
-        let (root, path) = (self.0.clone(), self.0.join(path));
-        let write = move || {
-            // If the disk of the archive is gone, do not begin another archive below its mount point.
-            let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
-            // The service must be able to read what root has written. Other users cannot give a file away.
-            let _ = fchown(&file, Some(fs::metadata(&root)?.uid()), None);
-            file.write_all(&bytes)?;
-            file.as_file().sync_all()?;
-            let directory = path.parent().unwrap_or(&root);
-            create_durably(directory)?;
-            file.persist(&path)?;
-            File::open(directory)?.sync_all()
-        };
-        spawn_blocking(write).await?
+        let root = self.0.clone();
+        let path = self.0.join(path);
+        spawn_blocking(move || write_durably(&root, &path, &bytes)).await?
     }
 
     async fn get(&self, path: &str) -> io::Result<Option<Bytes>> {
@@ -87,8 +74,11 @@ impl Store for Directory {
         let path = self.0.join(path);
         let delete = move || {
             fs::remove_file(&path)?;
-            // Deletions must not change their order in a power failure.
-            path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+            // A power failure must not reorder deletions.
+            match path.parent() {
+                Some(directory) => sync_directory(directory),
+                None => Ok(()),
+            }
         };
         if_present(spawn_blocking(delete).await?).map(drop)
     }
@@ -98,6 +88,34 @@ impl Store for Directory {
     }
 }
 
+fn write_durably(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    // This does not create `incoming/`. If the archive's disk is unmounted, the write must fail, and not begin
+    // a second archive below the mount point.
+    let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
+    // If root writes the file, the archive's owner must still be able to read it. For other users, this call may fail.
+    let owner = fs::metadata(root)?.uid();
+    let _ = fchown(&file, Some(owner), None);
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    let directory = path.parent().unwrap_or(root);
+    create_durably(directory)?;
+    file.persist(path)?;
+    sync_directory(directory)
+}
+
+fn remove_abandoned_files(incoming: &Path) -> io::Result<()> {
+    for file in fs::read_dir(incoming)?.flatten() {
+        let Ok(modified) = file.metadata().and_then(|metadata| metadata.modified()) else {
+            continue;
+        };
+        if modified.elapsed().is_ok_and(|age| age > INCOMING_AGE_MAX) {
+            if_present(fs::remove_file(file.path()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Visits the files in `directory`, and in up to `depth` levels below it. `prefix` is its path in the archive.
 fn list(
     directory: &Path,
     prefix: &str,
@@ -124,13 +142,20 @@ fn list(
 
 /// Creates a directory and its parents, so that they survive a power failure.
 fn create_durably(directory: &Path) -> io::Result<()> {
-    let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };
+    if directory.is_dir() {
+        return Ok(());
+    }
+    let Some(parent) = directory.parent() else { return Ok(()) };
     create_durably(parent)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    File::open(parent)?.sync_all()
+    sync_directory(parent)
 }
 
-/// Another process may delete a file at any time.
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Turns "not found" into `None`. Another process may delete a file at any time.
 fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

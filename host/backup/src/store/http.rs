@@ -1,4 +1,8 @@
-//! The HTTP client for object_store: it keeps connections, limits their time, and uses proxies.
+//! The HTTP client through which the crate object_store talks to S3. It pools connections, enforces timeouts, and
+//! supports proxies.
+//!
+//! object_store asks the [`Connector`] for two kinds of [`Client`]: one for S3, and one for the *local service* that
+//! hands out the credentials of a container or a virtual machine.
 
 use std::io;
 use std::pin::Pin;
@@ -29,9 +33,9 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 use super::OBJECT_BYTES_MAX;
-use super::s3::without_foreign_keys;
+use super::s3::listing::without_foreign_keys;
 
-/// Time for a request to the service that has the credentials of a container or an instance.
+/// Timeout for a request to the local service.
 const LOCAL_SERVICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Amazon closes an idle connection after about 20 s.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
@@ -46,61 +50,78 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let time = |key: ClientConfigKey| {
-            parse_duration(&options.get_config_value(&key).unwrap_or_default()).map_err(|error| {
-                let source = format!("AWS_{}: {error}", key.as_ref().to_uppercase()).into();
-                object_store::Error::Generic { store: "S3", source }
-            })
-        };
-        // object_store sets this only for the credentials of a container or an instance. No proxy can reach those.
+        // object_store sets this option only for the local service, which no proxy can reach.
         let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let is_local = allow_http.is_some_and(|value| value == "true");
         let dialer = Dialer {
             tls: self.tls.clone(),
-            proxies: (!is_local).then(|| Arc::clone(&self.proxies)),
-            time_max: time(ClientConfigKey::ConnectTimeout)?,
+            proxies: if is_local { None } else { Some(Arc::clone(&self.proxies)) },
+            time_max: duration_option(options, ClientConfigKey::ConnectTimeout)?,
         };
+        let time_max = if is_local {
+            LOCAL_SERVICE_TIMEOUT
+        } else {
+            duration_option(options, ClientConfigKey::Timeout)?
+        };
+        let token = if is_local { self.container_token.clone() } else { None };
         let mut pool = Pool::builder(TokioExecutor::new());
         pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME_MAX);
-        Ok(HttpClient::new(Client {
-            pool: pool.build(dialer.clone()),
-            dialer,
-            time_max: if is_local {
-                LOCAL_SERVICE_TIMEOUT
-            } else {
-                time(ClientConfigKey::Timeout)?
-            },
-            token: self.container_token.clone().filter(|_| is_local),
-        }))
+        Ok(HttpClient::new(Client { pool: pool.build(dialer.clone()), dialer, time_max, token }))
     }
+}
+
+fn duration_option(
+    options: &ClientOptions,
+    key: ClientConfigKey,
+) -> object_store::Result<Duration> {
+    let value = options.get_config_value(&key).unwrap_or_default();
+    parse_duration(&value).map_err(|error| {
+        let source = format!("AWS_{}: {error}", key.as_ref().to_uppercase()).into();
+        object_store::Error::Generic { store: "S3", source }
+    })
 }
 
 #[derive(Debug)]
 struct Client {
     pool: Pool<Dialer, HttpRequestBody>,
     dialer: Dialer,
-    /// Time for a request with its response.
+    /// Timeout for a request together with its response.
     time_max: Duration,
+    /// The container's token. Only a client for the local service has it.
     token: Option<HeaderValue>,
+}
+
+impl Client {
+    /// Adds the container's token and the proxy's password, where a request needs them.
+    fn authorize(&self, request: &mut HttpRequest, url: &Uri) {
+        let headers = request.headers_mut();
+        // object_store sends an empty token if it has read `/dev/null` as the token's file (see `variables.rs`).
+        if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
+            headers.remove(AUTHORIZATION);
+            if let Some(token) = &self.token {
+                headers.insert(AUTHORIZATION, token.clone());
+            }
+        }
+        // With TLS, the proxy gets its password earlier, when the tunnel is opened.
+        if is_plain(url)
+            && let Some(proxy) = self.dialer.proxy_for(url)
+            && let Some(password) = proxy.basic_auth()
+        {
+            headers.insert(PROXY_AUTHORIZATION, password.clone());
+        }
+    }
 }
 
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let url = request.uri().clone();
-        let headers = request.headers_mut();
-        if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
-            headers.remove(AUTHORIZATION);
-            headers.extend(self.token.clone().map(|token| (AUTHORIZATION, token)));
-        }
-        // With TLS, the proxy gets its password when the tunnel is opened.
-        if let Some(proxy) = self.dialer.proxy_for(&url).filter(|_| is_plain(&url)) {
-            headers.extend(proxy.basic_auth().map(|it| (PROXY_AUTHORIZATION, it.clone())));
-        }
+        self.authorize(&mut request, &url);
+        let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
         let exchange = async {
             let response = self.pool.request(request).await?;
             let mut response = outbound::receive(response, OBJECT_BYTES_MAX as usize).await?;
-            if url.query().is_some_and(|query| query.contains("list-type=2")) {
+            if is_listing {
                 response = response
                     .map(|body| without_foreign_keys(&String::from_utf8_lossy(&body)).into());
             }
@@ -124,7 +145,9 @@ fn is_plain(url: &Uri) -> bool {
 #[derive(Debug, Clone)]
 struct Dialer {
     tls: outbound::Connector,
+    /// `None` connects directly.
     proxies: Option<Arc<Matcher>>,
+    /// Timeout for opening a connection.
     time_max: Duration,
 }
 
@@ -133,6 +156,7 @@ impl Dialer {
         self.proxies.as_ref()?.intercept(url)
     }
 
+    /// Connects directly, or to a proxy for plain HTTP, or through a proxy's tunnel for HTTPS.
     async fn open(self, url: Uri) -> Result<Stream, AnyError> {
         let Some(proxy) = self.proxy_for(&url) else {
             return Ok(Stream { inner: self.tls.connect(&url).await?, is_proxy: false });
@@ -145,7 +169,8 @@ impl Dialer {
             let inner = self.tls.connect(proxy.uri()).await.map_err(|error| failed(&error))?;
             return Ok(Stream { inner, is_proxy: true });
         }
-        let mut tunnel = Tunnel::new(proxy.uri().clone(), Self { proxies: None, ..self.clone() });
+        let direct = Self { proxies: None, ..self.clone() };
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
         if let Some(password) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(password.clone());
         }
@@ -164,7 +189,8 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let (time_max, opening) = (self.time_max, self.clone().open(url));
+        let time_max = self.time_max;
+        let opening = self.clone().open(url);
         Box::pin(async move {
             let opened = timeout(time_max, opening).await;
             opened.map_err(|_| format!("no connection in {time_max:?}"))?.map(TokioIo::new)
@@ -174,7 +200,7 @@ impl Service<Uri> for Dialer {
 
 struct Stream {
     inner: Box<dyn ByteStream>,
-    /// Requests must name their whole URL.
+    /// The other end is a proxy, so requests must name their whole URL.
     is_proxy: bool,
 }
 

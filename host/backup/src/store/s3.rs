@@ -1,5 +1,6 @@
-//! An archive in a bucket of S3, or of a server with the same API.
+//! Stores an archive in a bucket of S3, or of a server with the same API.
 
+pub(super) mod listing;
 mod variables;
 
 use std::io;
@@ -31,6 +32,7 @@ impl S3Bucket {
     /// # Errors
     /// A description of the mistake in the location or the variables.
     pub fn from_environment(location: &str) -> Result<Self, String> {
+        // `std::env::vars` would panic at a variable that is not UTF-8.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
@@ -46,8 +48,8 @@ impl S3Bucket {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, String> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let is_name = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
-        if bucket.is_empty() || !bucket.chars().all(is_name) {
+        let is_allowed = |char: char| char.is_ascii_alphanumeric() || "-._".contains(char);
+        if bucket.is_empty() || !bucket.chars().all(is_allowed) {
             return Err(format!("{bucket:?} is not the name of a bucket"));
         }
         let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
@@ -60,41 +62,6 @@ impl S3Bucket {
         let store = builder.with_disable_bulk_delete(true).build();
         Ok(Self(PrefixStore::new(store.map_err(|error| error.to_string())?, prefix)))
     }
-}
-
-/// Removes the keys that object_store cannot take from a page of a listing. A single one would fail the whole page.
-pub(super) fn without_foreign_keys(page: &str) -> String {
-    let mut page = page.to_owned();
-    for (element, name) in [("Contents", "Key"), ("CommonPrefixes", "Prefix")] {
-        let [start, end, name_start, name_end] = [
-            format!("<{element}>"),
-            format!("</{element}>"),
-            format!("<{name}>"),
-            format!("</{name}>"),
-        ];
-        let is_foreign = |item: &str| {
-            let key = item.split_once(&name_start).and_then(|(_, rest)| rest.split_once(&name_end));
-            key.is_some_and(|(key, _)| {
-                Path::parse(key).is_err()
-                    || has_escaped_control(key)
-                    || (name == "Key" && key.ends_with('/'))
-            })
-        };
-        let parts = page.split_inclusive(&end).map(|part| match part.split_once(&start) {
-            Some((before, item)) if item.ends_with(&end) && is_foreign(item) => before,
-            _ => part,
-        });
-        page = parts.collect();
-    }
-    page
-}
-
-/// Returns true if XML has a control character in the form `&#10;` or `&#xA;`.
-fn has_escaped_control(xml: &str) -> bool {
-    xml.split("&#").skip(1).filter_map(|rest| rest.split_once(';')).any(|(number, _)| {
-        let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |digits| (digits, 16));
-        u8::from_str_radix(digits, radix).is_ok_and(|byte| byte.is_ascii_control())
-    })
 }
 
 #[async_trait(?Send)]

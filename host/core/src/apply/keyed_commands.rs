@@ -39,25 +39,34 @@ impl EntryExecutor<'_> {
         user: Option<&str>,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
-        let step = command.position.map(|position| self.check_position(position)).transpose()?;
-        let number = command.position.filter(|it| !it.has_key).map(|it| (it.sequence, it.number));
-        let (lifetime, key) = match number {
-            Some((sequence, _)) => (KeyLifetime::Minutes, sequence),
+        let step = match command.position {
+            Some(position) => Some(self.check_position(position)?),
+            None => None,
+        };
+        // The response is stored under the command's number in its sequence, or else under its idempotency key.
+        let numbered = command.position.filter(|position| !position.has_key);
+        let (lifetime, key) = match numbered {
+            Some(position) => (KeyLifetime::Minutes, position.sequence),
             None => (command.lifetime, command.key),
         };
-        let key_in = |period| match number {
-            Some((_, number)) => keys::in_sequence(period, &key, number),
+        let key_in = |period| match numbered {
+            Some(position) => keys::in_sequence(period, &key, position.number),
             None => keys::keyed_response(period, &key),
         };
         let mut ledger = self.key_ledger(lifetime)?;
-        if !step.as_ref().is_some_and(|step| step.is_known_new())
+        let is_known_new = step.as_ref().is_some_and(|step| step.is_known_new());
+        if !is_known_new
             && let Some((_, cached)) = self.find_record(lifetime, &ledger, &key, key_in)?
         {
             // Another sender may have used the idempotency key. Later commands need not wait for this one then.
-            step.map(|step| self.advance_sequence(step)).transpose()?;
+            if let Some(step) = step {
+                self.advance_sequence(step)?;
+            }
             return self.answer_repeat(command, cached);
         }
-        step.as_ref().map(|step| step.check_not_late()).transpose()?;
+        if let Some(step) = &step {
+            step.check_not_late()?;
+        }
         let call = self.run_keyed_command(command, user, payload, &ledger)?;
         let response = self.response_to_keep(&call.response);
         let cached =
@@ -70,7 +79,9 @@ impl EntryExecutor<'_> {
         if self.level >= levels::KEY_CLOCK {
             self.records.put(keys::key_ledger(lifetime), &ledger);
         }
-        step.map(|step| self.advance_sequence(step)).transpose()?;
+        if let Some(step) = step {
+            self.advance_sequence(step)?;
+        }
         self.commit_call(call.changes)?;
         Ok(OperationResult::Responded { index: self.index, response: call.response })
     }
@@ -88,7 +99,9 @@ impl EntryExecutor<'_> {
         {
             return Err(Refusal::NoSession.into());
         }
-        if !self.is_migrating() && self.active.as_ref().is_none_or(|it| it.hash != *module) {
+        let is_for_active_module =
+            self.active.as_ref().is_some_and(|active| active.hash == *module);
+        if !self.is_migrating() && !is_for_active_module {
             return Err(Refusal::Superseded.into());
         }
         self.check_payload(payload.len())?;
@@ -114,8 +127,8 @@ impl EntryExecutor<'_> {
         Ok(KeyLedger { minute: idempotency::minute(self.meta.time_us), ..KeyLedger::default() })
     }
 
-    /// Searches the valid periods for a record of the idempotency key or sequence `key`. `key_in` returns its place
-    /// in a period.
+    /// Searches the valid periods for a record of the idempotency key or sequence `key`, and returns the record with
+    /// its period. `key_in` returns the key of the state that the record would have in a given period.
     pub(super) fn find_record<R: Record>(
         &self,
         lifetime: KeyLifetime,
@@ -123,16 +136,27 @@ impl EntryExecutor<'_> {
         key: &[u8; 16],
         key_in: impl Fn(KeyPeriod) -> Vec<u8>,
     ) -> Result<Option<(KeyPeriod, R)>, Fault> {
-        let (minute, level) = (ledger.minute, self.level);
-        let read = |period| Ok(self.records.read(&key_in(period))?.map(|record| (period, record)));
+        let minute = ledger.minute;
+        let level = self.level;
+        let read = |period: KeyPeriod| -> Result<Option<(KeyPeriod, R)>, Fault> {
+            let record: Option<R> = self.records.read(&key_in(period))?;
+            Ok(record.map(|record| (period, record)))
+        };
         if let found @ Some(_) = read(KeyPeriod::current(lifetime, minute, level))? {
             return Ok(found);
         }
-        let periods = match self.base.key_filters().filter(|_| level >= levels::SEQUENCES) {
-            Some(filters) => filters.periods_of(self.base, key, (lifetime, minute, level))?,
-            None => KeyPeriod::past(lifetime, minute, level).collect(),
+        let periods = match self.base.key_filters() {
+            Some(filters) if level >= levels::SEQUENCES => {
+                filters.periods_of(self.base, key, lifetime, minute, level)?
+            }
+            _ => KeyPeriod::past(lifetime, minute, level).collect(),
         };
-        periods.into_iter().map(read).find_map(Result::transpose).transpose()
+        for period in periods {
+            if let found @ Some(_) = read(period)? {
+                return Ok(found);
+            }
+        }
+        Ok(None)
     }
 
     fn answer_repeat(
@@ -227,9 +251,9 @@ impl EntryExecutor<'_> {
         })?;
         let last = found.last().map(|(key, _)| key.clone());
         for (key, value) in found {
-            if shelf.is_by_minute()
-                || records::decode::<CachedResponse>(&key, &value)?.index >= ledger.counted_from
-            {
+            let is_in_ledger = shelf.is_by_minute()
+                || records::decode::<CachedResponse>(&key, &value)?.index >= ledger.counted_from;
+            if is_in_ledger {
                 ledger.bytes = ledger.bytes.saturating_sub((key.len() + value.len()) as u64);
             }
             self.records.delete(key);

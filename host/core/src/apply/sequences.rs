@@ -1,5 +1,9 @@
 //! Sequences: the numbered commands of a client without a session. Their responses are neighbours in the state, and
 //! are deleted when the client has them. Commands can ask to be executed in the order of their numbers.
+//!
+//! A numbered command takes three steps. `check_position` refuses it if it is too early, or if its client has already
+//! acknowledged it. If it has no stored response, `check_not_late` refuses it if it is too late. Once it has a
+//! response, `advance_sequence` updates the sequence's [`SequenceProgress`].
 
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
@@ -14,14 +18,14 @@ use crate::{keys, levels};
 
 /// Number of responses that a command deletes because the client has them. Further ones expire with their period.
 const DELETED_MAX: usize = 4096;
-/// The progress of a sequence is stored before its responses.
+/// The number under which the progress of a sequence is stored. Its commands count from 1.
 const PROGRESS: u64 = 0;
 
 /// A command whose turn it is, and its sequence.
 pub(super) struct SequenceStep {
     position: SequencePosition,
     progress: SequenceProgress,
-    /// Place of `progress`. `None` for a new sequence.
+    /// The period in which `progress` is stored. `None` for a new sequence.
     period: Option<KeyPeriod>,
     /// `None` below [`levels::SEQUENCE_MEMORY`].
     memory: Option<SequenceMemory>,
@@ -39,7 +43,7 @@ impl SequenceStep {
         if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
             return Err(EarlyExit::Result(OperationResult::Forgotten));
         }
-        // A later command has run only if the client has given this one up.
+        // A later command has run only if the client has abandoned this one.
         let last = self.progress.last_ordered;
         if self.position.after.is_some() && number <= last {
             return Err(out_of_order(last.saturating_add(1)).into());
@@ -61,7 +65,8 @@ impl EntryExecutor<'_> {
         if self.level < levels::SEQUENCES {
             return Err(Refusal::Superseded.into());
         }
-        let (sequence, ledger) = (&position.sequence, self.key_ledger(KeyLifetime::Minutes)?);
+        let sequence = &position.sequence;
+        let ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let key_in = |period| keys::in_sequence(period, sequence, PROGRESS);
         let (period, progress) =
             self.find_record(KeyLifetime::Minutes, &ledger, sequence, key_in)?.unzip();
@@ -92,16 +97,19 @@ impl EntryExecutor<'_> {
             "a command runs after the one that it names"
         );
         debug_assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
+        let last_ordered =
+            if after.is_some() { old.last_ordered.max(number) } else { old.last_ordered };
         let new = SequenceProgress {
             highest: old.highest.max(number),
-            last_ordered: old.last_ordered.max(after.map_or(0, |_| number)),
+            last_ordered,
             // A client cannot evict the response to the command that it sends.
             lowest_pending: old.lowest_pending.max(lowest_pending.min(number)),
         };
         let mut ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let ledger_before = ledger;
         let current = KeyPeriod::current(KeyLifetime::Minutes, ledger.minute, self.level);
-        let (key, value) = (keys::in_sequence(current, &sequence, PROGRESS), new.to_bytes());
+        let key = keys::in_sequence(current, &sequence, PROGRESS);
+        let value = new.to_bytes();
         match period {
             None => ledger.bytes += (key.len() + value.len()) as u64,
             Some(period) => {
@@ -111,6 +119,7 @@ impl EntryExecutor<'_> {
                     let range = (start, key_of(new.lowest_pending));
                     self.delete_records(period.shelf, range, DELETED_MAX, &mut ledger)?;
                 }
+                // The progress moves to the current period, so that it does not expire.
                 if period != current {
                     self.records.delete(key_of(PROGRESS));
                 }

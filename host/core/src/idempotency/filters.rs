@@ -1,7 +1,7 @@
 //! Bloom filters over the idempotency keys of past periods. Without them, a new key is searched in 65 periods.
 //!
 //! They change no result, and are not replicated. A filter is built by reading a period that gets no more records, and
-//! counts only when it is complete. So it needs no care at a restart: the searches build it again, a piece each.
+//! counts only when it is complete. So it needs no care at a restart: the searches build it again, one piece each.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -39,16 +39,20 @@ struct PartialFilter {
 struct BloomFilter(Vec<u64>);
 
 impl KeyFilters {
-    /// Returns the past periods that may have `key`, and reads a piece of the next filter. `state` is that before the
-    /// entry, and `minute` is the present time of the key clock.
+    /// Returns the past periods that may have `key`, and reads a piece of the next filter. `state` is the state before
+    /// the entry, and `minute` is the present time of the key clock.
     pub(crate) fn periods_of(
         &self,
         state: &dyn StateView,
         key: &[u8; 16],
-        (lifetime, minute, level): (KeyLifetime, u64, u32),
+        lifetime: KeyLifetime,
+        minute: u64,
+        level: u32,
     ) -> Result<Vec<KeyPeriod>, Fault> {
-        let (mut filters, hash) = (self.lock(), hash_of(key));
-        let (mut periods, mut unfiltered) = (Vec::new(), Vec::new());
+        let mut filters = self.lock();
+        let hash = hash_of(key);
+        let mut periods = Vec::new();
+        let mut unfiltered = Vec::new();
         for period in KeyPeriod::past(lifetime, minute, level) {
             match filters.complete.get(&period) {
                 Some(filter) if !filter.may_contain(hash) => continue,
@@ -92,18 +96,22 @@ impl Filters {
         let PartialFilter { next, mut hashes } =
             begun.unwrap_or_else(|| PartialFilter { next: period.start(), hashes: Vec::new() });
         let end = KeyPeriod { number: period.number + 1, ..period }.start();
-        let (enough, mut rest) = (hashes.len() + count, None);
+        let enough = hashes.len() + count;
+        let mut first_unread = None;
         state.scan(&next, Some(&end), Order::Ascending, &mut |key, _| {
-            hashes.extend(keys::key_of_keyed_response(key).map(hash_of));
+            if let Some(idempotency_key) = keys::key_of_keyed_response(key) {
+                hashes.push(hash_of(idempotency_key));
+            }
             if hashes.len() < enough {
                 return Visit::More;
             }
-            rest = Some(key_after(key));
+            first_unread = Some(key_after(key));
             Visit::Stop
         })?;
-        match rest {
-            Some(next) => _ = self.partial.insert(period, PartialFilter { next, hashes }),
-            None => _ = self.complete.insert(period, BloomFilter::new(&hashes)),
+        if let Some(next) = first_unread {
+            self.partial.insert(period, PartialFilter { next, hashes });
+        } else {
+            self.complete.insert(period, BloomFilter::new(&hashes));
         }
         Ok(())
     }
@@ -119,20 +127,29 @@ impl BloomFilter {
     fn new(hashes: &[u64]) -> Self {
         let mut filter = Self(vec![0; hashes.len() / KEYS_PER_WORD + 1]);
         for &hash in hashes {
-            let (word, bits) = filter.place_of(hash);
-            filter.0[word] |= bits;
+            let word = filter.word_of(hash);
+            filter.0[word] |= bits_of(hash);
         }
         filter
     }
 
     fn may_contain(&self, hash: u64) -> bool {
-        let (word, bits) = self.place_of(hash);
-        self.0[word] & bits == bits
+        let bits = bits_of(hash);
+        self.0[self.word_of(hash)] & bits == bits
     }
 
-    /// The highest bits of the hash select the word, and the lowest 36 select six bits in it.
-    fn place_of(&self, hash: u64) -> (usize, u64) {
-        let word = (u128::from(hash) * self.0.len() as u128) >> 64;
-        (word as usize, (0..6).fold(0, |bits, part| bits | 1 << ((hash >> (6 * part)) & 63)))
+    /// The highest bits of the hash select the word.
+    fn word_of(&self, hash: u64) -> usize {
+        ((u128::from(hash) * self.0.len() as u128) >> 64) as usize
     }
+}
+
+/// The lowest 36 bits of the hash select six bits in a word.
+fn bits_of(hash: u64) -> u64 {
+    let mut bits: u64 = 0;
+    for part in 0..6 {
+        let bit_number = (hash >> (6 * part)) & 63;
+        bits |= 1 << bit_number;
+    }
+    bits
 }

@@ -2,8 +2,7 @@
 //! export `_initialize`, with which a module does the same.
 
 use quorate_core::context::{Access, CallContext};
-use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
-use quorate_engine::PayloadKind;
+use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap};
 
 use super::common::*;
 

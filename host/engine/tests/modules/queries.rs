@@ -1,9 +1,11 @@
 //! Queries, and conversions between payloads and JSON.
 
 use quorate_core::context::{Access, CallContext};
-use quorate_core::module::{CallResult, Export, ModuleHash, ModuleLimits, ModuleReturn, Trap};
+use quorate_core::module::{
+    CallResult, Export, ModuleHash, ModuleLimits, ModuleReturn, PayloadKind, Trap,
+};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_engine::{Config, Conversion, Engine, PayloadKind, QueryError};
+use quorate_engine::{Config, Conversion, Engine, QueryError};
 use std::sync::Arc;
 
 use crate::common::probe::{DATA, GET, OUT, PUT, input};
@@ -162,7 +164,7 @@ fn module_with_json_payloads_needs_no_conversions() {
     let text = " { \"add\": 5 }";
     assert_eq!(response(&from(PayloadKind::Command, text)), text.as_bytes());
     assert_eq!(response(&to(PayloadKind::Answer, b"5")), b"5");
-    assert_eq!(response(&to(PayloadKind::ApplicationError, b"not \"5\"")), b"\"not \\\"5\\\"\"");
+    assert_eq!(response(&to(PayloadKind::Error, b"not \"5\"")), b"\"not \\\"5\\\"\"");
     for broken in [from(PayloadKind::Command, "{"), to(PayloadKind::Response, b"")] {
         let error = broken.outcome.unwrap();
         assert!(matches!(error, ModuleReturn::ApplicationError { .. }), "{error:?}");

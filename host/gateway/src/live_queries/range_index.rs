@@ -50,7 +50,8 @@ impl RangeIndex {
         let mut found = BTreeSet::new();
         for prefix in prefixes {
             let entries = self.entries.range((prefix.to_vec(), (0, 0))..);
-            found.extend(entries.take_while(|(it, _)| it == prefix).map(|(_, query)| *query));
+            let with_prefix = entries.take_while(|(filed_under, _)| filed_under == prefix);
+            found.extend(with_prefix.map(|(_, query)| *query));
         }
         found
     }

@@ -1,4 +1,8 @@
-//! Divides the memory and the time for live queries, so that nobody can take those of the others.
+//! Divides the memory and the CPU time for live queries fairly, so that no subscriber can starve the others.
+//!
+//! Each subscriber has a [`Share`]. Its memory is a count of bytes with a limit. Its time works like a leaky bucket:
+//! each *turn*, in which the subscriber's queries run, adds a multiple of its duration to the share's debt. The debt
+//! drains in real time, and a share with too much debt gets no turn.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,21 +13,22 @@ use quorate_runtime::drive::Instant;
 
 /// Limit of all payloads, read sets and unsent answers in a lane.
 const BYTES_MAX: usize = 64 << 20;
+/// Limit for the share of one user or visitor.
 const USER_BYTES_MAX: usize = 4 << 20;
 /// A query gets this much even beyond the limits. So the large subscriptions end, and not the small ones.
 const SMALL_BYTES: usize = 2 << 10;
-/// A share gets the time of the thread divided by this number.
-const TIME_PARTS: u32 = 10;
-/// The share of a visitor may serve thousands.
-const VISITOR_TIME_PARTS: u32 = 2;
-/// A share may be this far ahead of its part. So a short pause of the thread delays no answer.
-const TIME_CREDIT: Duration = Duration::from_millis(500);
-/// Pause after a turn that was too slow.
-pub(super) const TOO_SLOW_PAUSE: Duration = Duration::from_secs(1);
+/// A turn adds this multiple of its duration to the debt. So a share gets a tenth of the thread's time.
+const DEBT_FACTOR: u32 = 10;
+/// A visitor's share gets half of the time, because it may serve thousands of equal subscriptions.
+const VISITOR_DEBT_FACTOR: u32 = 2;
+/// A share may have this much debt, and still get its turn. So a short stall of the thread delays no answer.
+const DEBT_MAX: Duration = Duration::from_millis(500);
+/// Backoff after a turn that was too slow.
+pub(super) const TOO_SLOW_BACKOFF: Duration = Duration::from_secs(1);
 /// A slow turn is forgiven once in this time, because the node may have stalled.
 const FORGIVING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A thread for live queries, with its own memory.
+/// A group of subscribers with its own task and its own memory. So visitors take nothing from clients and users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     ClientsAndUsers,
@@ -44,8 +49,9 @@ struct Usage {
 
 #[derive(Debug)]
 struct TimeUsage {
-    /// The share has used its part of the time up to here.
-    used_until: Instant,
+    /// The time at which the debt will have drained.
+    in_debt_until: Instant,
+    /// The earliest time at which another slow turn is forgiven.
     forgives_from: Instant,
 }
 
@@ -67,32 +73,36 @@ impl Share {
     }
 
     fn new(lane: Lane, bytes_max: usize, now: Instant) -> Self {
-        let time = Mutex::new(TimeUsage { used_until: now, forgives_from: now });
+        let time = Mutex::new(TimeUsage { in_debt_until: now, forgives_from: now });
         Self(Arc::new(Usage { lane, bytes_max, bytes: AtomicUsize::new(0), time }))
     }
 
-    /// Returns true if a new share would have more time than this one.
+    /// Returns true if the share is worse off than a new one: it has debt, or was recently forgiven a slow turn.
     pub fn has_debt(&self, now: Instant) -> bool {
         let time = self.0.time.lock();
-        time.used_until.max(time.forgives_from) > now
+        time.in_debt_until.max(time.forgives_from) > now
     }
 
+    /// Returns true if the share has too much debt to get a turn.
     pub(super) fn must_wait(&self, now: Instant) -> bool {
-        self.0.time.lock().used_until > now + TIME_CREDIT
+        self.0.time.lock().in_debt_until > now + DEBT_MAX
     }
 
     pub(super) fn count_turn(&self, began: Instant, ended: Instant) {
-        let parts = if self.lane() == Lane::Visitors { VISITOR_TIME_PARTS } else { TIME_PARTS };
+        let factor = match self.lane() {
+            Lane::ClientsAndUsers => DEBT_FACTOR,
+            Lane::Visitors => VISITOR_DEBT_FACTOR,
+        };
         let mut time = self.0.time.lock();
-        time.used_until = time.used_until.max(ended) + (ended - began) * parts;
+        time.in_debt_until = time.in_debt_until.max(ended) + (ended - began) * factor;
     }
 
-    /// Returns true if a turn that was too slow may be repeated. It then costs only a short pause.
+    /// Returns true if a turn that was too slow may be repeated. A short backoff then replaces its debt.
     pub(super) fn forgive(&self, now: Instant) -> bool {
         let mut time = self.0.time.lock();
         let is_forgiven = now >= time.forgives_from;
         if is_forgiven {
-            time.used_until = now + TIME_CREDIT + TOO_SLOW_PAUSE;
+            time.in_debt_until = now + DEBT_MAX + TOO_SLOW_BACKOFF;
             time.forgives_from = now + FORGIVING_INTERVAL;
         }
         is_forgiven
@@ -112,6 +122,7 @@ pub struct Reservation {
 }
 
 impl MemoryBudget {
+    /// Reserves `bytes` for the data of this number of queries. Returns `None` if there is no room.
     pub(super) fn reserve(
         &self,
         share: &Share,
@@ -123,7 +134,9 @@ impl MemoryBudget {
         let own = share.0.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let reservation = Reservation { total: Arc::clone(of_lane), share: share.clone(), bytes };
         let has_room = total <= BYTES_MAX && own <= share.0.bytes_max;
-        (has_room || bytes <= queries * SMALL_BYTES).then_some(reservation)
+        let is_small = bytes <= queries * SMALL_BYTES;
+        // Otherwise the reservation is dropped, which returns its bytes.
+        if has_room || is_small { Some(reservation) } else { None }
     }
 }
 

@@ -1,4 +1,8 @@
-//! A connection that many commands and queries share. They need no session: a number pairs each with its answer.
+//! A connection to the leader that many commands and queries share.
+//!
+//! They need no session. Each message has a *correlation number*, which its answer repeats. A task reads the answers,
+//! and passes each to the request that waits for it. If the connection ends, or one answer takes too long, all waiting
+//! requests fail, and the connection is never used again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,19 +39,20 @@ impl LeaderAnswer {
     }
 }
 
-/// Another attempt may succeed.
+/// An attempt to send a command or query has failed, but another one may succeed.
 pub(crate) struct FailedAttempt {
     pub(crate) may_be_applied: bool,
     pub(crate) reason: String,
-    /// Pause that the node asked for.
-    pub(crate) pause: Duration,
+    /// The backoff that the leader has asked for.
+    pub(crate) retry_after: Duration,
 }
 
 impl FailedAttempt {
     pub(crate) fn not_applied(reason: impl ToString) -> Self {
-        Self { may_be_applied: false, reason: reason.to_string(), pause: Duration::ZERO }
+        Self { may_be_applied: false, reason: reason.to_string(), retry_after: Duration::ZERO }
     }
 
+    /// The message may have reached the leader, but its outcome is unknown.
     pub(crate) fn lost(reason: impl ToString) -> Self {
         Self { may_be_applied: true, ..Self::not_applied(reason) }
     }
@@ -58,35 +63,23 @@ impl FailedAttempt {
 pub(crate) struct CallConnection {
     leader: NodeId,
     outgoing: mpsc::Sender<Vec<u8>>,
-    /// `None` once the connection has ended. Setting this fails all requests.
+    /// `None` once the connection has ended. Setting it to `None` drops the replies, and so fails all requests.
     waiting: Arc<Mutex<Option<Waiting>>>,
 }
 
 /// Requests that wait for an answer.
 #[derive(Debug, Default)]
 struct Waiting {
+    /// By correlation number.
     requests: BTreeMap<u64, oneshot::Sender<LeaderAnswer>>,
     last_correlation: u64,
 }
 
 impl CallConnection {
     pub(super) fn start(leader: NodeId, connection: NodeConnection, driver: &Driver) -> Arc<Self> {
-        let NodeConnection { outgoing, mut incoming } = connection;
+        let NodeConnection { outgoing, incoming } = connection;
         let waiting = Arc::new(Mutex::new(Some(Waiting::default())));
-        let answered = Arc::clone(&waiting);
-        driver.task(async move {
-            while let Some(frame) = incoming.recv().await {
-                if let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
-                    ServerMessage::decode(&frame)
-                    && let Some(waiting) = &mut *answered.lock()
-                    && let Some(reply) = waiting.requests.remove(&correlation)
-                {
-                    // The client may have gone away.
-                    let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
-                }
-            }
-            *answered.lock() = None;
-        });
+        driver.task(pass_on_answers(incoming, Arc::clone(&waiting)));
         Arc::new(Self { leader, outgoing, waiting })
     }
 
@@ -95,8 +88,8 @@ impl CallConnection {
         self.leader == leader && self.waiting.lock().is_some()
     }
 
-    /// Sends the message that `message` makes with a correlation number. Calls `on_sent` when no later message can
-    /// overtake it.
+    /// Sends a message, and waits for its answer. `message` encodes it with a correlation number. `on_sent` is called
+    /// as soon as no later message can overtake it.
     pub(crate) async fn ask(
         &self,
         message: impl FnOnce(u64) -> Frame,
@@ -123,4 +116,26 @@ impl CallConnection {
         };
         answer.ok_or_else(|| FailedAttempt::lost(ENDED))
     }
+}
+
+/// Passes each answer to the request that waits for it, until the connection ends.
+async fn pass_on_answers(
+    mut incoming: mpsc::Receiver<Vec<u8>>,
+    waiting: Arc<Mutex<Option<Waiting>>>,
+) {
+    while let Some(frame) = incoming.recv().await {
+        // A command without a session is answered with the same message as a query.
+        let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
+            ServerMessage::decode(&frame)
+        else {
+            continue;
+        };
+        let reply =
+            waiting.lock().as_mut().and_then(|waiting| waiting.requests.remove(&correlation));
+        if let Some(reply) = reply {
+            // The client may have gone away.
+            let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
+        }
+    }
+    *waiting.lock() = None;
 }

@@ -1,10 +1,16 @@
-//! The connections of streams: [channels](quorate_gateway::channels) of a few sockets, their carriers.
+//! The connections of streams to the leader. Each is a [channel](quorate_gateway::channels) within a shared socket,
+//! its *carrier*. In this file, the *client* of a channel is the session that this node holds for a stream.
 //!
-//! Thousands of sessions lose their leader at once, and their attempts to find a new one would starve the
-//! election. So a channel exists at once, but its frames wait until this node knows a leader, and only a few
-//! sessions are opened at a time.
+//! Thousands of sessions lose their leader at once, and their attempts to find a new one would starve the election. So
+//! a channel exists at once, but its frames wait until this node knows a leader. Also, only a few channels may be
+//! *opening* at a time, which lasts until their first answer.
+//!
+//! Each carrier has a task. It connects, offers channels, and then copies frames in both directions. It ends with its
+//! last channel, with its socket, or when a different node leads. If an older node declines the offer, each channel
+//! gets a socket of its own instead. A channel whose carrier ends is simply closed, and its client connects again.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +27,7 @@ use tokio::time::timeout;
 
 use super::{ANSWER_TIME_MAX, Connecting};
 
-/// Channels that wait for their first answer.
+/// Limit for the channels that wait for their first answer.
 const OPENING_MAX: usize = 128;
 /// Interval at which a task looks for a new leader. Also the backoff after a failed connection.
 const LEADER_INTERVAL: Duration = Duration::from_millis(200);
@@ -30,31 +36,59 @@ const LEADER_INTERVAL: Duration = Duration::from_millis(200);
 type OpenSocket = Box<dyn Fn(String) -> Connecting + Send + Sync>;
 /// Returns the client address of the leader, if this node knows it.
 type LeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
-/// A channel with its place in a carrier.
-type PlacedChannel = (Channel, OwnedSemaphorePermit);
 
 pub(super) struct Carriers {
     open_socket: OpenSocket,
     leader: LeaderAddress,
     driver: Driver,
+    /// One permit for each opening channel.
     opening: Arc<Semaphore>,
+    /// One permit for each open socket.
     sockets: Semaphore,
     carriers: Mutex<Vec<CarrierHandle>>,
     log_limit: RateLimit,
 }
 
+/// Adds channels to the task of a carrier.
 struct CarrierHandle {
     endpoint: String,
-    places: Arc<Semaphore>,
-    /// Closed when the carrier takes no more.
-    channels: mpsc::UnboundedSender<PlacedChannel>,
+    /// One permit for each channel of the carrier.
+    permits: Arc<Semaphore>,
+    /// Closed when the carrier takes no more channels.
+    channels: mpsc::UnboundedSender<AddedChannel>,
+}
+
+impl CarrierHandle {
+    fn has_room_for(&self, endpoint: &str) -> bool {
+        self.endpoint == endpoint && self.permits.available_permits() > 0
+    }
+
+    fn add(&self, channel: Channel) {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            // If the carrier has just ended, the client connects again.
+            let _ = self.channels.send(AddedChannel { channel, permit });
+        }
+    }
 }
 
 /// The other end of a client's connection. Dropping it ends the connection.
 struct Channel {
     from_client: mpsc::Receiver<Vec<u8>>,
     to_client: mpsc::Sender<Vec<u8>>,
-    opening: OwnedSemaphorePermit,
+    opening_permit: OwnedSemaphorePermit,
+}
+
+struct AddedChannel {
+    channel: Channel,
+    /// From [`CarrierHandle::permits`].
+    permit: OwnedSemaphorePermit,
+}
+
+/// A node's answer to the offer of channels.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OfferAnswer {
+    Accepted,
+    Declined,
 }
 
 impl std::fmt::Debug for Carriers {
@@ -87,20 +121,26 @@ impl Carriers {
         let (to_client, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
         let this = Arc::clone(self);
         self.driver.task(async move {
-            let turn = async {
-                let opening = Arc::clone(&this.opening).acquire_owned().await;
-                (opening.expect("the semaphore is never closed"), this.wait_for_leader().await)
+            let ready = async {
+                let permit = Arc::clone(&this.opening).acquire_owned().await;
+                let permit = permit.expect("the semaphore is never closed");
+                let leader = this.wait_for_leader().await;
+                (permit, leader)
             };
-            let (opening, leader) = tokio::select! {
+            let (opening_permit, leader) = tokio::select! {
                 biased;
                 () = to_client.closed() => return,
-                turn = turn => turn,
+                ready = ready => ready,
             };
-            this.add(leader.unwrap_or(endpoint), Channel { from_client, to_client, opening });
+            this.add(
+                leader.unwrap_or(endpoint),
+                Channel { from_client, to_client, opening_permit },
+            );
         });
         NodeConnection { outgoing, incoming }
     }
 
+    /// Returns the address of the leader, or `None` if there is still none after a few seconds.
     async fn wait_for_leader(&self) -> Option<String> {
         let deadline = self.driver.now() + ANSWER_TIME_MAX;
         loop {
@@ -116,33 +156,26 @@ impl Carriers {
     fn add(self: &Arc<Self>, endpoint: String, channel: Channel) {
         let mut carriers = self.carriers.lock();
         carriers.retain(|carrier| !carrier.channels.is_closed());
-        let add_to = |carrier: &CarrierHandle| {
-            if let Ok(place) = Arc::clone(&carrier.places).try_acquire_owned() {
-                // If the carrier has just ended, the client connects again.
-                let _ = carrier.channels.send((channel, place));
-            }
-        };
-        let has_room =
-            |it: &&CarrierHandle| it.endpoint == endpoint && it.places.available_permits() > 0;
-        if let Some(carrier) = carriers.iter().find(has_room) {
-            return add_to(carrier);
+        if let Some(carrier) = carriers.iter().find(|carrier| carrier.has_room_for(&endpoint)) {
+            return carrier.add(channel);
         }
         let (channels, added) = mpsc::unbounded_channel();
-        let places = Arc::new(Semaphore::new(CHANNELS_MAX));
-        let carrier = CarrierHandle { endpoint: endpoint.clone(), places, channels };
-        add_to(&carrier);
+        let permits = Arc::new(Semaphore::new(CHANNELS_MAX));
+        let carrier = CarrierHandle { endpoint: endpoint.clone(), permits, channels };
+        carrier.add(channel);
         carriers.push(carrier);
         let this = Arc::clone(self);
         self.driver.task(async move { this.run_carrier(&endpoint, added).await });
     }
 
-    /// Opens a socket, and runs `work` with it until another node leads. Returns `None` if there is no socket.
+    /// Opens a socket, and runs `work` with it. Returns `None` if no socket can be opened, if `work` fails, or as soon
+    /// as a different node leads.
     async fn with_socket<T, F: Future<Output = Option<T>>>(
         &self,
         endpoint: &str,
         work: impl FnOnce(NodeConnection) -> F,
     ) -> Option<T> {
-        let Ok(_place) = self.sockets.try_acquire() else {
+        let Ok(_permit) = self.sockets.try_acquire() else {
             if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
                 tracing::warn!(dropped, "streams wait, because they have too many connections");
             }
@@ -164,46 +197,53 @@ impl Carriers {
         }
     }
 
+    /// The task of one carrier.
     async fn run_carrier(
         self: &Arc<Self>,
         endpoint: &str,
-        mut added: mpsc::UnboundedReceiver<PlacedChannel>,
+        mut added: mpsc::UnboundedReceiver<AddedChannel>,
     ) {
         let channels = &mut added;
-        let has_channels = self.with_socket(endpoint, |mut socket| async move {
+        let carrying = self.with_socket(endpoint, |mut socket| async move {
             socket.outgoing.send(offer_channels()).await.ok()?;
-            let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok()??;
-            let has_channels = answer == CHANNELS_ACCEPTED;
-            if has_channels {
-                carry(socket, channels, &self.driver).await;
+            let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
+            if answer != CHANNELS_ACCEPTED {
+                return Some(OfferAnswer::Declined);
             }
-            Some(has_channels)
+            carry(socket, channels, &self.driver).await;
+            Some(OfferAnswer::Accepted)
         });
-        let has_channels = has_channels.await;
-        if has_channels.is_none() {
+        let offer_answer = carrying.await;
+        if offer_answer.is_none() {
+            // The clients connect again as soon as their channels are dropped below, so back off first.
             self.driver.sleep(LEADER_INTERVAL).await;
         }
         added.close();
-        while let Some((channel, _)) = added.recv().await {
-            if has_channels == Some(false) {
-                let (this, endpoint) = (Arc::clone(self), endpoint.to_owned());
-                self.driver.task(async move {
-                    this.with_socket(&endpoint, |socket| copy(socket, channel)).await;
-                });
+        while let Some(AddedChannel { channel, .. }) = added.recv().await {
+            if offer_answer == Some(OfferAnswer::Declined) {
+                self.give_own_socket(endpoint.to_owned(), channel);
             }
         }
     }
+
+    fn give_own_socket(self: &Arc<Self>, endpoint: String, channel: Channel) {
+        let this = Arc::clone(self);
+        self.driver.task(async move {
+            this.with_socket(&endpoint, |socket| copy(socket, channel)).await;
+        });
+    }
 }
 
-/// Copies frames between a channel and a socket of its own, for a node that has no channels.
+/// Copies frames between a channel and a socket of its own. Returns `None` when one of them ends.
 async fn copy(mut socket: NodeConnection, channel: Channel) -> Option<()> {
-    let Channel { mut from_client, to_client, opening } = channel;
-    let mut opening = Some(opening);
+    let Channel { mut from_client, to_client, opening_permit } = channel;
+    let mut opening_permit = Some(opening_permit);
     loop {
         tokio::select! {
             biased;
             frame = socket.incoming.recv() => {
-                opening.take();
+                // The first answer ends the opening.
+                drop(opening_permit.take());
                 to_client.send(frame?).await.ok()?;
             }
             frame = from_client.recv() => socket.outgoing.send(frame?).await.ok()?,
@@ -214,69 +254,115 @@ async fn copy(mut socket: NodeConnection, channel: Channel) -> Option<()> {
 /// Copies frames between a carrier and its channels, until the carrier or the last channel ends.
 async fn carry(
     mut carrier: NodeConnection,
-    added: &mut mpsc::UnboundedReceiver<PlacedChannel>,
+    added: &mut mpsc::UnboundedReceiver<AddedChannel>,
     driver: &Driver,
 ) {
-    let mut to_clients = BTreeMap::<u16, (mpsc::Sender<_>, Option<OwnedSemaphorePermit>)>::new();
-    let mut from_clients = SelectAll::new();
-    let mut numbers = 0..=u16::MAX;
-    let mut unanswered_since: Option<Instant> = None;
-    while !(from_clients.is_empty() && added.is_empty()) {
-        let frame = tokio::select! {
+    let mut channels = OpenChannels::new();
+    while !channels.from_clients.is_empty() || !added.is_empty() {
+        let outgoing_frame = tokio::select! {
             biased;
             frame = carrier.incoming.recv() => {
-                unanswered_since = None;
-                let (channel, data) = match frame.as_deref().and_then(ChannelFrame::decode) {
-                    Some(ChannelFrame::Data(channel, data)) => (channel, Some(data)),
-                    Some(ChannelFrame::Close(channel)) => (channel, None),
+                channels.unanswered_since = None;
+                match frame.as_deref().and_then(ChannelFrame::decode) {
+                    Some(ChannelFrame::Data(number, data)) => channels.deliver(number, data),
+                    Some(ChannelFrame::Close(number)) => channels.close(number),
+                    // The socket has ended, or the other node has broken the rules.
                     _ => return,
-                };
-                // A client that does not read loses its channel, and does not hold up the others.
-                if let (Some((client, _opening)), Some(data)) = (to_clients.remove(&channel), data)
-                    && client.try_send(data.to_vec()).is_ok()
-                {
-                    to_clients.insert(channel, (client, None));
                 }
                 continue;
             }
-            Some((channel, place)) = added.recv() => {
-                // A carrier that has been silent for too long gets no more channels.
-                let since = *unanswered_since.get_or_insert_with(|| driver.now());
-                let number = numbers.next().filter(|_| driver.now() < since + ANSWER_TIME_MAX);
-                let Some(number) = number else {
+            Some(channel) = added.recv() => {
+                let Some(number) = channels.open(channel, driver.now()) else {
                     added.close();
                     continue;
                 };
-                to_clients.insert(number, (channel.to_client, Some(channel.opening)));
-                from_clients.push(frames_of(number, channel.from_client, place));
                 ChannelFrame::Open(number).encode()
             }
-            frame = from_clients.next() => match frame {
-                Some(frame) => frame,
-                None => continue,
-            },
+            frame = channels.from_clients.next() => {
+                let Some(frame) = frame else { continue };
+                frame
+            }
         };
-        if let Some(ChannelFrame::Close(channel)) = ChannelFrame::decode(&frame) {
-            to_clients.remove(&channel);
+        if let Some(ChannelFrame::Close(number)) = ChannelFrame::decode(&outgoing_frame) {
+            channels.close(number);
         }
-        if carrier.outgoing.send(frame).await.is_err() {
+        if carrier.outgoing.send(outgoing_frame).await.is_err() {
             return;
         }
     }
 }
 
-/// Returns the frames of a channel for its carrier. The place becomes free with the last one.
+/// The channels of one carrier.
+struct OpenChannels {
+    /// By the number of the channel.
+    to_clients: BTreeMap<u16, ToClient>,
+    /// The frames of all clients, ready for the carrier.
+    from_clients: SelectAll<BoxStream<'static, Vec<u8>>>,
+    /// A carrier never uses a number twice.
+    unused_numbers: RangeInclusive<u16>,
+    /// The time at which a channel was opened, if nothing has arrived on the carrier since.
+    unanswered_since: Option<Instant>,
+}
+
+struct ToClient {
+    frames: mpsc::Sender<Vec<u8>>,
+    /// Released with the first answer.
+    opening_permit: Option<OwnedSemaphorePermit>,
+}
+
+impl OpenChannels {
+    fn new() -> Self {
+        Self {
+            to_clients: BTreeMap::new(),
+            from_clients: SelectAll::new(),
+            unused_numbers: 0..=u16::MAX,
+            unanswered_since: None,
+        }
+    }
+
+    /// Returns the number of the new channel. Returns `None` if this carrier must get no more channels, because it has
+    /// been silent for too long, or has no numbers left.
+    fn open(&mut self, added: AddedChannel, now: Instant) -> Option<u16> {
+        let unanswered_since = *self.unanswered_since.get_or_insert(now);
+        if now >= unanswered_since + ANSWER_TIME_MAX {
+            return None;
+        }
+        let number = self.unused_numbers.next()?;
+        let Channel { from_client, to_client, opening_permit } = added.channel;
+        self.to_clients
+            .insert(number, ToClient { frames: to_client, opening_permit: Some(opening_permit) });
+        self.from_clients.push(frames_of(number, from_client, added.permit));
+        Some(number)
+    }
+
+    /// Passes a frame to the client of a channel. A client that does not read loses its channel, so that it cannot hold
+    /// up the others.
+    fn deliver(&mut self, number: u16, frame: &[u8]) {
+        let Some(client) = self.to_clients.get_mut(&number) else { return };
+        drop(client.opening_permit.take());
+        if client.frames.try_send(frame.to_vec()).is_err() {
+            self.close(number);
+        }
+    }
+
+    /// Ends the frames to the client of a channel. The client then drops its own side, if it has not done so yet.
+    fn close(&mut self, number: u16) {
+        self.to_clients.remove(&number);
+    }
+}
+
+/// Wraps the frames of a client for its carrier, and adds a `Close` after the last one. That also releases `permit`.
 fn frames_of(
     channel: u16,
     mut frames: mpsc::Receiver<Vec<u8>>,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> BoxStream<'static, Vec<u8>> {
-    let data = stream::poll_fn(move |cx| frames.poll_recv(cx));
+    let from_client = stream::poll_fn(move |cx| frames.poll_recv(cx));
+    let data = from_client.map(move |frame| ChannelFrame::Data(channel, &frame).encode());
     let close = async move {
-        drop(place);
+        drop(permit);
         ChannelFrame::Close(channel).encode()
     };
-    let data = data.map(move |frame| ChannelFrame::Data(channel, &frame).encode());
     data.chain(close.into_stream()).boxed()
 }
 
@@ -311,6 +397,7 @@ mod tests {
         Some(connection)
     }
 
+    /// Returns the number of connections that fit into three sockets.
     async fn connections_within_three(answer: &'static [u8]) -> usize {
         let carriers = carriers(answer, Box::new(|| Some("tcp://node:1".to_owned())));
         let mut open = Vec::new();

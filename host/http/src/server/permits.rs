@@ -1,7 +1,10 @@
-//! Knows which connections of a server are busy with a request, and which are silent.
+//! Tracks which connections of a server are busy with a request, and which are silent.
 //!
-//! A connection is silent while the server waits for its handshake, or for a whole request. Only busy
-//! connections count against the limit. A silent one must give its place to a new connection.
+//! A connection begins as *silent*: the server waits for its handshake, or for a whole request. It is *busy* from then
+//! until the response, after which it is silent again. An event stream stays busy.
+//!
+//! Only busy connections count against the limit for requests. If the server has no room for a new connection, it
+//! *evicts* the one that has been silent for the longest time. So idle or slow clients cannot lock others out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,103 +14,128 @@ use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, Instant};
 use tokio::sync::Notify;
 
-/// A connection keeps its place for at least this time. It is enough for a handshake and a request.
+/// A connection may be silent for this long without being evicted. It is enough for a handshake and a request.
 const SILENCE_MIN: Duration = Duration::from_millis(500);
 
+/// The permits of all connections of one server.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct ConnectionPermits {
     busy_max: usize,
     driver: Driver,
-    state: Mutex<PlacesState>,
+    table: Mutex<Table>,
 }
 
 #[derive(Debug, Default)]
-struct PlacesState {
+struct Table {
     busy: usize,
-    /// Silent connections, oldest first. Each has the start of its silence, and the signal that ends it.
-    silent: BTreeMap<u64, (Instant, Arc<Notify>)>,
-    last_number: u64,
+    /// The keys increase, so the first connection has been silent for the longest time.
+    silent: BTreeMap<u64, SilentConnection>,
+    last_key: u64,
 }
 
-/// The place of one connection in its server.
 #[derive(Debug)]
-pub struct Place {
-    places: Arc<Places>,
-    taken: Arc<Notify>,
-    /// The key in [`PlacesState::silent`], or `None` while the connection is busy.
-    number: Mutex<Option<u64>>,
+struct SilentConnection {
+    since: Instant,
+    evict: Arc<Notify>,
 }
 
-impl Places {
+#[derive(Debug, Clone, Copy)]
+enum Activity {
+    /// `key` is that in [`Table::silent`]. It is missing there once the connection has been evicted.
+    Silent {
+        key: u64,
+    },
+    Busy,
+}
+
+/// The right of one connection to stay open.
+#[derive(Debug)]
+pub struct ConnectionPermit {
+    permits: Arc<ConnectionPermits>,
+    evict: Arc<Notify>,
+    /// Lock this before the table.
+    activity: Mutex<Activity>,
+}
+
+impl ConnectionPermits {
     pub(super) fn new(busy_max: usize, driver: Driver) -> Arc<Self> {
-        Arc::new(Self { busy_max, driver, state: Mutex::default() })
+        Arc::new(Self { busy_max, driver, table: Mutex::default() })
     }
 
     /// Adds a new connection, which is silent.
-    pub(super) fn add(self: &Arc<Self>) -> Place {
-        let taken = Arc::default();
-        let number = self.state.lock().add_silent(self.driver.now(), &taken);
-        Place { places: Arc::clone(self), taken, number: Mutex::new(Some(number)) }
+    pub(super) fn add(self: &Arc<Self>) -> ConnectionPermit {
+        let evict = Arc::new(Notify::new());
+        let activity = self.table.lock().add_silent(self.driver.now(), &evict);
+        ConnectionPermit { permits: Arc::clone(self), evict, activity: Mutex::new(activity) }
     }
 
-    /// Ends the connection that has been silent for the longest time, unless that time is short. Returns the
-    /// pause before the next try.
-    pub(super) fn end_oldest_silent(&self) -> Duration {
-        let mut state = self.state.lock();
-        let Some(oldest) = state.silent.first_entry() else { return SILENCE_MIN };
-        let silence = self.driver.now().saturating_duration_since(oldest.get().0);
+    /// Evicts the connection that has been silent for the longest time, unless that time is short. Returns the backoff
+    /// before the next try.
+    pub(super) fn evict_oldest_silent(&self) -> Duration {
+        let mut table = self.table.lock();
+        let Some(oldest) = table.silent.first_entry() else { return SILENCE_MIN };
+        let silence = self.driver.now().saturating_duration_since(oldest.get().since);
         if silence < SILENCE_MIN {
             return SILENCE_MIN - silence;
         }
-        oldest.remove().1.notify_one();
+        oldest.remove().evict.notify_one();
         SILENCE_MIN
     }
 }
 
-impl PlacesState {
-    fn add_silent(&mut self, now: Instant, taken: &Arc<Notify>) -> u64 {
-        self.last_number += 1;
-        self.silent.insert(self.last_number, (now, Arc::clone(taken)));
-        self.last_number
+impl Table {
+    fn add_silent(&mut self, now: Instant, evict: &Arc<Notify>) -> Activity {
+        self.last_key += 1;
+        self.silent
+            .insert(self.last_key, SilentConnection { since: now, evict: Arc::clone(evict) });
+        Activity::Silent { key: self.last_key }
     }
 
-    fn remove(&mut self, number: Option<u64>) {
-        match number {
-            Some(number) => drop(self.silent.remove(&number)),
-            None => self.busy -= 1,
+    fn remove(&mut self, activity: Activity) {
+        match activity {
+            Activity::Silent { key } => {
+                self.silent.remove(&key);
+            }
+            Activity::Busy => self.busy -= 1,
         }
     }
 }
 
-impl Place {
-    /// Makes the connection busy until the request is answered. Returns false if too many connections are busy,
-    /// or if the place was just taken. The request must have no effect then.
+impl ConnectionPermit {
+    /// Makes the connection busy until the request is answered. Returns false if too many connections are busy, or if
+    /// this one has just been evicted. The request must have no effect then.
     pub(crate) fn begin_request(&self) -> bool {
-        let (mut number, mut state) = (self.number.lock(), self.places.state.lock());
-        let Some(silent) = *number else { return true };
-        if state.busy >= self.places.busy_max || state.silent.remove(&silent).is_none() {
+        let mut activity = self.activity.lock();
+        let mut table = self.permits.table.lock();
+        let Activity::Silent { key } = *activity else { return true };
+        if table.busy >= self.permits.busy_max {
             return false;
         }
-        state.busy += 1;
-        *number = None;
+        let was_evicted = table.silent.remove(&key).is_none();
+        if was_evicted {
+            return false;
+        }
+        table.busy += 1;
+        *activity = Activity::Busy;
         true
     }
 
     /// Makes the connection silent, as the newest one.
     pub(super) fn end_request(&self) {
-        let (mut number, mut state) = (self.number.lock(), self.places.state.lock());
-        state.remove(*number);
-        *number = Some(state.add_silent(self.places.driver.now(), &self.taken));
+        let mut activity = self.activity.lock();
+        let mut table = self.permits.table.lock();
+        table.remove(*activity);
+        *activity = table.add_silent(self.permits.driver.now(), &self.evict);
     }
 
-    /// Waits until a new connection needs this place.
-    pub(super) async fn taken(&self) {
-        self.taken.notified().await;
+    /// Waits until the connection must close, to make room for a new one.
+    pub(super) async fn evicted(&self) {
+        self.evict.notified().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.state.lock().remove(*self.number.get_mut());
+        self.permits.table.lock().remove(*self.activity.get_mut());
     }
 }

@@ -1,4 +1,7 @@
 //! Turns an HTTP connection into a tunnel to another server.
+//!
+//! The admin API offers this, so that the CLI can reach all nodes of a cluster through a single one. A handler connects
+//! to the target, and returns a [`Tunnel`] as its response.
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +20,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A response after which the server passes all bytes between its client and another connection. The client must
 /// wait for the response before it sends anything.
+///
+/// It travels as an extension of the response, which must be `Clone`. That is the only reason for the `Arc`.
 #[derive(Debug, Clone)]
 pub struct Tunnel(Arc<TcpStream>);
 
@@ -44,12 +49,14 @@ impl Tunnel {
             copy(&mut reader, &mut to_target).await?;
             to_target.shutdown().await?;
             sleep(CLOSE_TIME_MAX).await;
-            Ok::<_, io::Error>(0)
+            Ok::<(), io::Error>(())
         };
         tokio::select! {
-            copied = upstream => copied?,
-            copied = copy(&mut from_target, &mut writer) => copied?,
-        };
+            ended = upstream => ended?,
+            copied = copy(&mut from_target, &mut writer) => {
+                copied?;
+            }
+        }
         writer.shutdown().await
     }
 }

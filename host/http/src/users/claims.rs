@@ -1,4 +1,7 @@
 //! The rules for the header and the claims of a token whose signature is valid.
+//!
+//! A signature alone proves too little. A login provider signs the tokens for all its applications with the same keys,
+//! and also tokens that are not meant for access, such as ID tokens and logout tokens.
 
 use std::path::PathBuf;
 
@@ -6,7 +9,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, TokenData, Validation};
 use serde_json::{Map, Value};
 
-/// The clocks of the provider and of this node may differ by so many seconds.
+/// The clocks of the provider and of this node may differ by this many seconds.
 pub(super) const CLOCK_TOLERANCE_S: u64 = 60;
 
 /// The issuer of tokens. The table `[users]` of the configuration describes the fields.
@@ -25,7 +28,7 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// Returns the rules that the library checks. [`Provider::check`] has the others.
+    /// Returns the rules that `jsonwebtoken` checks. [`Provider::check`] has the others.
     pub(super) fn validation(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
         validation.iss = Some(self.issuer_aliases.iter().chain([&self.issuer]).cloned().collect());
@@ -36,6 +39,7 @@ impl Provider {
         validation
     }
 
+    /// Explains an error of `jsonwebtoken` to the sender of the token.
     pub(super) fn reason(&self, error: &ErrorKind) -> String {
         match error {
             ErrorKind::ExpiredSignature => "the token has expired".to_owned(),
@@ -48,45 +52,69 @@ impl Provider {
         }
     }
 
-    /// Fails for a token of another kind, or for another service. A provider signs them all with the same keys.
+    /// Fails unless the token is an access token for this service. The error is the reason, for the sender.
     pub(super) fn check(&self, token: &TokenData<Value>) -> Result<(), String> {
-        let TokenData { header, claims } = token;
-        // Keycloak names the kind in a claim.
-        let mut kinds = header.typ.as_deref().into_iter().chain(claims["typ"].as_str());
-        if let Some(kind) = kinds.find(|kind| !may_be_access_token(kind)) {
-            return Err(format!("the token has the type {kind:?}; send the access token"));
-        }
-        // RFC 8417 names each event with a URI.
-        if claims["events"].as_object().is_some_and(|it| it.keys().any(|name| name.contains(':'))) {
-            return Err("the token reports an event; send the access token".to_owned());
-        }
-        if !claims["cnf"].is_null() {
-            return Err("the token is bound to a key (`cnf`); send a bearer token".to_owned());
-        }
-        let Self { audience, audience_claim, .. } = self;
-        match find(claims, audience_claim) {
-            Some(claim) if has("aud", claim, audience) => {}
-            Some(_) => {
-                return Err(format!("`{audience_claim}` of the token does not have {audience:?}"));
-            }
-            None => {
-                return Err(format!(
-                    "the token has no `{audience_claim}`; `users.audience-claim` can name another claim"
-                ));
+        check_is_bearer_access_token(token)?;
+        self.check_audience(&token.claims)?;
+        for rule in &self.required_claims {
+            if !satisfies(&token.claims, rule) {
+                return Err(format!("the token lacks the required claim `{rule}`"));
             }
         }
-        let holds = |rule: &str| match rule.split_once('=') {
-            Some((name, value)) => find(claims, name).is_some_and(|claim| has(name, claim, value)),
-            None => find(claims, rule).is_some_and(|claim| !claim.is_null()),
-        };
-        let broken = self.required_claims.iter().find(|rule| !holds(rule));
-        broken.map_or(Ok(()), |rule| Err(format!("the token lacks the required claim `{rule}`")))
+        Ok(())
     }
 
-    /// Returns the claims that the module sees, under the names in the list.
+    fn check_audience(&self, claims: &Value) -> Result<(), String> {
+        let Self { audience, audience_claim, .. } = self;
+        let Some(claim) = find(claims, audience_claim) else {
+            return Err(format!(
+                "the token has no `{audience_claim}`; `users.audience-claim` can name another claim"
+            ));
+        };
+        // Whatever the claim is called, it is compared as `aud` is, and never split into scopes.
+        if !has("aud", claim, audience) {
+            return Err(format!("`{audience_claim}` of the token does not have {audience:?}"));
+        }
+        Ok(())
+    }
+
+    /// Returns the claims that the module sees, under the names with which the configuration lists them.
     pub(super) fn listed(&self, claims: &Value) -> Map<String, Value> {
-        let found = |name: &String| Some((name.clone(), find(claims, name)?.clone()));
-        self.claims.iter().filter_map(found).collect()
+        let mut listed = Map::new();
+        for name in &self.claims {
+            if let Some(claim) = find(claims, name) {
+                listed.insert(name.clone(), claim.clone());
+            }
+        }
+        listed
+    }
+}
+
+fn check_is_bearer_access_token(token: &TokenData<Value>) -> Result<(), String> {
+    let TokenData { header, claims } = token;
+    // The type is usually in the header, but Keycloak names it in a claim.
+    for kind in [header.typ.as_deref(), claims["typ"].as_str()].into_iter().flatten() {
+        if !may_be_access_token(kind) {
+            return Err(format!("the token has the type {kind:?}; send the access token"));
+        }
+    }
+    // A security event token, such as a logout token, names each event with a URI (RFC 8417).
+    if let Some(events) = claims["events"].as_object()
+        && events.keys().any(|name| name.contains(':'))
+    {
+        return Err("the token reports an event; send the access token".to_owned());
+    }
+    if !claims["cnf"].is_null() {
+        return Err("the token is bound to a key (`cnf`); send a bearer token".to_owned());
+    }
+    Ok(())
+}
+
+/// Checks one of [`Provider::required_claims`].
+fn satisfies(claims: &Value, rule: &str) -> bool {
+    match rule.split_once('=') {
+        Some((name, value)) => find(claims, name).is_some_and(|claim| has(name, claim, value)),
+        None => find(claims, rule).is_some_and(|claim| !claim.is_null()),
     }
 }
 
@@ -101,11 +129,17 @@ fn may_be_access_token(kind: &str) -> bool {
 
 /// Finds a claim such as `realm_access.roles`. A name may have dots of its own, as `https://shop.example/roles`.
 fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
-    let inside = |(dot, _): (usize, &str)| find(claims.get(&path[..dot])?, &path[dot + 1..]);
-    claims.get(path).or_else(|| path.match_indices('.').find_map(inside))
+    if let Some(claim) = claims.get(path) {
+        return Some(claim);
+    }
+    // Try each dot as the separator between an object and a path within it.
+    path.match_indices('.').find_map(|(dot, _)| {
+        let object = claims.get(&path[..dot])?;
+        find(object, &path[dot + 1..])
+    })
 }
 
-/// Returns true if the claim is this value, or a list with this value. OAuth writes a list of scopes as a string
+/// Returns true if the claim `name` is `value`, or a list with `value`. OAuth writes a list of scopes as a string
 /// with spaces.
 fn has(name: &str, claim: &Value, value: &str) -> bool {
     match claim {
@@ -113,7 +147,7 @@ fn has(name: &str, claim: &Value, value: &str) -> bool {
         Value::Bool(claim) => value.parse() == Ok(*claim),
         Value::Number(claim) => claim.to_string() == value,
         Value::String(claim) if matches!(name, "scope" | "scp") => {
-            claim.split(' ').any(|it| it == value)
+            claim.split(' ').any(|scope| scope == value)
         }
         claim => claim == value,
     }

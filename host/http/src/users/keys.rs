@@ -1,4 +1,8 @@
-//! The public keys of the provider. A task fetches them through the discovery document, or reads them from a file.
+//! The public keys of the login provider.
+//!
+//! A task loads them again and again: from a file, or from the URL in the provider's OpenID discovery document. It also
+//! loads them early if a token has an unknown key, because the provider may have rotated its keys. If an attempt fails,
+//! the old keys stay in use for [`AGE_MAX`].
 
 use std::fs::File;
 use std::io::Read as _;
@@ -69,11 +73,11 @@ impl ProviderKeys {
     /// Returns the cause if the node has no keys.
     pub(super) fn problem(&self) -> Option<String> {
         let known = self.known.borrow();
+        if !known.keys.is_empty() {
+            return None;
+        }
         let cause = known.error.as_deref().unwrap_or("the first attempt has not ended");
-        known
-            .keys
-            .is_empty()
-            .then(|| format!("users are refused, for lack of the provider's keys: {cause}"))
+        Some(format!("users are refused, for lack of the provider's keys: {cause}"))
     }
 
     /// Returns the keys that may have signed a token.
@@ -93,13 +97,35 @@ impl ProviderKeys {
             }
             is_due
         });
-        let (asked_at, mut known) = (*self.asked_at.borrow(), self.known.clone());
+        // Wait for an attempt that began after the last request, even if a different token has made that request.
+        let asked_at = *self.asked_at.borrow();
+        let mut known = self.known.clone();
         let fetched =
             async { known.wait_for(|known| known.attempted_at >= asked_at).await.is_ok() };
         let _ = tokio::time::timeout(WAIT_TIME_MAX, fetched).await;
     }
 }
 
+/// The outcome of an attempt, as it is logged. Only changes are logged.
+#[derive(PartialEq, Eq)]
+struct Report {
+    keys: usize,
+    error: Option<String>,
+}
+
+impl Report {
+    fn log(&self, issuer: &str) {
+        let keys = self.keys;
+        match &self.error {
+            Some(error) => {
+                tracing::warn!(issuer, keys, "cannot get the keys for tokens of users: {error}")
+            }
+            None => tracing::info!(issuer, keys, "got the keys for tokens of users"),
+        }
+    }
+}
+
+/// The task that keeps `known` up to date. `asking` changes when a token has an unknown key.
 async fn follow(
     provider: Provider,
     known: watch::Sender<KnownKeys>,
@@ -107,45 +133,48 @@ async fn follow(
     metrics: Arc<Metrics>,
     driver: Driver,
 ) {
-    let issuer = &provider.issuer;
-    let (mut loaded_at, mut last_report) = (driver.now(), None);
+    let mut loaded_at = driver.now();
+    let mut last_report: Option<Report> = None;
     loop {
         asking.mark_unchanged();
         let began = driver.now();
-        let (error, loaded) = match load(&provider, &driver).await {
-            // An empty set counts too, because a provider can withdraw all its keys.
-            Ok(keys) => {
-                loaded_at = began;
-                (keys.is_empty().then(no_key), Some(keys))
-            }
-            Err(error) => (Some(error), None),
+        let loaded = load(&provider, &driver).await;
+        let error = match &loaded {
+            Ok(keys) if keys.is_empty() => Some(no_key()),
+            Ok(_) => None,
+            Err(error) => Some(error.clone()),
         };
+        if loaded.is_ok() {
+            loaded_at = began;
+        }
         known.send_modify(|known| {
             known.attempted_at = Some(began);
             known.error.clone_from(&error);
             match loaded {
-                Some(keys) => known.keys = keys,
-                None if began > loaded_at + AGE_MAX => known.keys.clear(),
-                None => {}
+                // An empty set counts too, because a provider can withdraw all its keys.
+                Ok(keys) => known.keys = keys,
+                Err(_) if began > loaded_at + AGE_MAX => known.keys.clear(),
+                Err(_) => {}
             }
         });
-        let keys = known.borrow().keys.len();
-        metrics.user_keys.get_or_create(&[]).set(keys as i64);
-        metrics.user_key_failures.inc_by(error.is_some().into());
-        let is_soon = error.is_some() || provider.key_file.is_some();
-        let report = Some((keys, error.clone()));
-        if report != last_report {
-            match error {
-                Some(error) => {
-                    tracing::warn!(issuer, keys, "cannot get the keys for tokens of users: {error}")
-                }
-                None => tracing::info!(issuer, keys, "got the keys for tokens of users"),
-            }
-            last_report = report;
+
+        let has_failed = error.is_some();
+        let report = Report { keys: known.borrow().keys.len(), error };
+        metrics.user_keys.get_or_create(&[]).set(report.keys as i64);
+        if has_failed {
+            metrics.user_key_failures.inc();
         }
+        if last_report.as_ref() != Some(&report) {
+            report.log(&provider.issuer);
+            last_report = Some(report);
+        }
+
+        let interval =
+            if has_failed || provider.key_file.is_some() { SHORT_INTERVAL } else { FETCH_INTERVAL };
         tokio::select! {
+            // An error means that the `ProviderKeys` were dropped.
             asked = asking.changed() => if asked.is_err() { return },
-            () = driver.sleep(if is_soon { SHORT_INTERVAL } else { FETCH_INTERVAL }) => {}
+            () = driver.sleep(interval) => {}
         }
     }
 }
@@ -167,6 +196,7 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
         issuer: String,
         jwks_uri: String,
     }
+    // Only a provider on this machine may name a URL without TLS.
     let is_local = is_on_loopback(&parse_url(issuer, true)?);
     let get = async |url: &str| {
         let parsed = parse_url(url, is_local)?;
@@ -174,7 +204,7 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
     };
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let discovery: Discovery = serde_json::from_slice(&get(&url).await?)
-        .map_err(|error| format!("{url} is no discovery document: {error}"))?;
+        .map_err(|error| format!("{url} is not a discovery document: {error}"))?;
     if discovery.issuer != issuer {
         return Err(format!(
             "the provider calls itself {:?}; set users.issuer to this",
@@ -251,21 +281,30 @@ fn parse(json: &[u8]) -> Result<Vec<Key>, String> {
         keys: Vec<Value>,
     }
     if json.trim_ascii_start().starts_with(b"-----BEGIN") {
-        return Err("no JWK set: it is PEM".to_owned());
+        return Err("not a JWK set: it is PEM".to_owned());
     }
     let set: KeySet =
-        serde_json::from_slice(json).map_err(|error| format!("no JWK set: {error}"))?;
+        serde_json::from_slice(json).map_err(|error| format!("not a JWK set: {error}"))?;
+    // `d` is the private part of a JWK.
     if set.keys.iter().any(|key| key.get("d").is_some()) {
         return Err("the set has a private key, with which anybody could sign tokens".to_owned());
     }
-    Ok(set.keys.into_iter().filter_map(|key| usable(serde_json::from_value(key).ok()?)).collect())
+    let jwks = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Jwk>(key).ok());
+    Ok(jwks.filter_map(usable).collect())
 }
 
+/// Returns the key if it is meant for verifying signatures, with an accepted algorithm.
 fn usable(jwk: Jwk) -> Option<Key> {
     let algorithm = signatures::algorithm_of(&jwk)?;
-    let is_for_tokens = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature))
-        && jwk.common.key_operations.as_ref().is_none_or(|it| it.contains(&KeyOperations::Verify));
-    let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| is_for_tokens)?;
+    let is_for_signatures =
+        matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+    let operations = jwk.common.key_operations.as_ref();
+    let may_verify =
+        operations.is_none_or(|operations| operations.contains(&KeyOperations::Verify));
+    if !is_for_signatures || !may_verify {
+        return None;
+    }
+    let key = DecodingKey::from_jwk(&jwk).ok()?;
     Some(Key { id: jwk.common.key_id, algorithm, key })
 }
 

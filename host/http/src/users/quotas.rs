@@ -76,7 +76,7 @@ struct Usage {
 
 /// A request or stream counts until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct UserPermit {
     quotas: Arc<Quotas>,
     user: Arc<str>,
     kind: Use,
@@ -90,11 +90,12 @@ impl Quotas {
         driver: &Driver,
     ) -> Self {
         let totals_max = [api.calls.div_ceil(2), api.streams - api.streams / 8];
-        let (metrics, driver) = (Arc::clone(metrics), driver.clone());
+        let metrics = Arc::clone(metrics);
+        let driver = driver.clone();
         Self { limits, totals_max, table: Mutex::default(), metrics, driver }
     }
 
-    pub(crate) fn take(self: &Arc<Self>, user: &User, kind: Use) -> Result<Place, Problem> {
+    pub(crate) fn take(self: &Arc<Self>, user: &User, kind: Use) -> Result<UserPermit, Problem> {
         let (limit, what) = match kind {
             Use::Request => (self.limits.requests, "running requests"),
             Use::Stream => (self.limits.streams, "live streams"),
@@ -106,7 +107,8 @@ impl Quotas {
             return Err(self.too_many(&format!("a user may have {limit} {what}")));
         }
         if !has_room {
-            let (status, title) = (StatusCode::SERVICE_UNAVAILABLE, "the node has too many users");
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            let title = "the node has too many users";
             return Err(self.refuse(
                 status,
                 "too-many-users",
@@ -116,11 +118,12 @@ impl Quotas {
         }
         *held += 1;
         table.totals[kind as usize] += 1;
-        Ok(Place { quotas: Arc::clone(self), user: Arc::clone(&user.id), kind })
+        Ok(UserPermit { quotas: Arc::clone(self), user: Arc::clone(&user.id), kind })
     }
 
     pub(crate) fn count_command(&self, user: &User) -> Result<(), Problem> {
-        let (now, rate) = (self.driver.now(), self.limits.commands_per_second);
+        let now = self.driver.now();
+        let rate = self.limits.commands_per_second;
         let mut table = self.table.lock();
         let usage = table.usage(user, now);
         let until = usage.commands_until.max(now) + BURST / rate;
@@ -133,7 +136,8 @@ impl Quotas {
 
     /// Counts the response to a command, which the cluster stores.
     pub(crate) fn count_response(&self, user: &User, bytes: usize) {
-        let (now, rate) = (self.driver.now(), self.limits.commands_per_second);
+        let now = self.driver.now();
+        let rate = self.limits.commands_per_second;
         let commands = (bytes as u64).min(KEPT_BYTES_MAX) / BYTES_PER_COMMAND;
         let mut table = self.table.lock();
         let usage = table.usage(user, now);
@@ -186,7 +190,7 @@ impl Table {
     }
 }
 
-impl Drop for Place {
+impl Drop for UserPermit {
     fn drop(&mut self) {
         let mut table = self.quotas.table.lock();
         table.totals[self.kind as usize] -= 1;

@@ -1,6 +1,7 @@
 //! The algorithms with which a token may be signed.
 //!
-//! jsonwebtoken verifies them with ring. Its own providers would add a second library for cryptography.
+//! The crate `jsonwebtoken` leaves the cryptography to a `CryptoProvider`. Those that it ships would add a second
+//! library for cryptography to the node, so this file implements one with `ring`.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
@@ -30,6 +31,17 @@ enum KeyType {
     Okp(EllipticCurve, &'static dyn VerificationAlgorithm),
 }
 
+impl KeyType {
+    fn fits(&self, key: &AlgorithmParameters) -> bool {
+        match (self, key) {
+            (Self::Rsa(_), AlgorithmParameters::RSA(_)) => true,
+            (Self::Ec(curve, _), AlgorithmParameters::EllipticCurve(key)) => key.curve == *curve,
+            (Self::Okp(curve, _), AlgorithmParameters::OctetKeyPair(key)) => key.curve == *curve,
+            _ => false,
+        }
+    }
+}
+
 fn key_type(algorithm: Algorithm) -> Option<&'static KeyType> {
     ALGORITHMS.iter().find(|(known, _)| *known == algorithm).map(|(_, key_type)| key_type)
 }
@@ -40,14 +52,14 @@ pub(super) fn is_accepted(algorithm: Algorithm) -> bool {
 
 /// Returns the algorithm of a key, if it is accepted. A key that names none gets the first that fits its type.
 pub(super) fn algorithm_of(jwk: &Jwk) -> Option<Algorithm> {
-    let found = ALGORITHMS.iter().find(|(algorithm, key_type)| match (key_type, &jwk.algorithm) {
-        _ if jwk.common.key_algorithm.is_some_and(|named| named != (*algorithm).into()) => false,
-        (KeyType::Rsa(_), AlgorithmParameters::RSA(_)) => true,
-        (KeyType::Ec(curve, _), AlgorithmParameters::EllipticCurve(key)) => key.curve == *curve,
-        (KeyType::Okp(curve, _), AlgorithmParameters::OctetKeyPair(key)) => key.curve == *curve,
-        _ => false,
-    });
-    found.map(|(algorithm, _)| *algorithm)
+    for (algorithm, key_type) in &ALGORITHMS {
+        let names_a_different_one =
+            jwk.common.key_algorithm.is_some_and(|named| named != (*algorithm).into());
+        if !names_a_different_one && key_type.fits(&jwk.algorithm) {
+            return Some(*algorithm);
+        }
+    }
+    None
 }
 
 /// Lists the accepted algorithms for a message.
@@ -56,6 +68,7 @@ pub(super) fn names() -> String {
     format!("{} or {last}", others.join(", "))
 }
 
+/// Can only verify. A node never signs a token.
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
     verifier_factory: |algorithm, key| {
@@ -67,6 +80,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
+/// Makes `jsonwebtoken` use [`PROVIDER`] in this process.
 pub(super) fn install() {
     // Another node in this process may have done it.
     let _ = PROVIDER.install_default();

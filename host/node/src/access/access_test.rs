@@ -1,7 +1,11 @@
-use quorate_core::access::RevokedKey;
+//! Tests which keys are admitted, and which changes of the list are refused. A number stands for each key.
 
+use quorate_core::access::{AccessChange, RevokedKey, Rights};
+
+use super::change::{AccessRefusal, KEYS_MAX, NAMES_MAX};
 use super::*;
 
+/// The number of the cluster key.
 const CLUSTER: usize = 999_999;
 
 fn bytes(number: usize) -> [u8; 32] {
@@ -20,11 +24,12 @@ fn revoked(name: &str, number: usize) -> RevokedKey {
     RevokedKey { name: name.to_owned(), key: bytes(number) }
 }
 
+/// Returns the content of the file `clients`.
 fn file() -> Vec<ClientKey> {
     vec![key("admin", 1, Rights::FileCommandQuery), key("shop", 2, Rights::FileQuery)]
 }
 
-/// Checks a change by the operator `admin` of the file.
+/// Checks a change that the operator `admin` asks for, and returns the new list.
 fn check(
     list: &AccessList,
     add: Vec<ClientKey>,
@@ -34,7 +39,7 @@ fn check(
     let change = AccessChange { replaces: list.version, cluster_key: bytes(CLUSTER), add, revoke };
     let after = list.clone().after(&change).unwrap();
     let admin = Certificate::new("admin", &[]);
-    let proposed = ProposedChange { change: &change, reuses_name, keeps: Some(&admin) };
+    let proposed = ProposedChange { change: &change, reuses_name, must_keep_access: Some(&admin) };
     proposed.check(&file(), list, &after).map(|()| after)
 }
 
@@ -56,6 +61,7 @@ fn list_decides_about_its_names_and_keys() {
 fn certificate_of_a_former_holder_does_not_count() {
     let old = Certificate::new("alice", &["alice.admin".to_owned()]);
     let tied = Certificate::new("alice", &[certified_key(&bytes(5)), "alice.admin".to_owned()]);
+    // Each case has an admitted key, and says whether `old` and `tied` belong to its holder.
     for (listed, expected) in [
         (key("alice", 4, Rights::FileCommandQuery), [true, false]),
         (key("alice", 5, Rights::Operator), [false, true]),
@@ -64,14 +70,17 @@ fn certificate_of_a_former_holder_does_not_count() {
         (key("bob", 5, Rights::Operator), [false, false]),
     ] {
         assert_eq!(
-            [&old, &tied].map(|it| it.belongs_to(&listed, &BTreeSet::new())),
+            [&old, &tied].map(|certificate| certificate.belongs_to(&listed, &BTreeSet::new())),
             expected,
             "{listed:?}"
         );
     }
     let second_line = key("alice", 5, Rights::FileCommandQuery);
     let revoked = ["alice".to_owned()].into();
-    assert_eq!([&old, &tied].map(|it| it.belongs_to(&second_line, &revoked)), [false, true]);
+    assert_eq!(
+        [&old, &tied].map(|certificate| certificate.belongs_to(&second_line, &revoked)),
+        [false, true]
+    );
     assert_eq!(Certificate::new("key-a", &["key-a.admin".to_owned()]).key, None);
 }
 

@@ -1,3 +1,5 @@
+//! Sends HTTP requests to the admin API of a node that is still starting, so that no Raft group is needed.
+
 use std::io;
 use std::time::Duration;
 
@@ -152,7 +154,11 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
     };
     let reports = async || {
         let status: Status = serde_json::from_str(&get(&server, "/v1/status").await.1).unwrap();
-        Vec::from_iter(status.backup.into_iter().map(|it| it.report.problem.unwrap()))
+        status
+            .backup
+            .into_iter()
+            .map(|received| received.report.problem.unwrap())
+            .collect::<Vec<_>>()
     };
     assert!(reports().await.is_empty());
     for (kind, archive, problem) in
@@ -161,10 +167,12 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         assert_eq!(send(kind, archive, problem).await, "204 No Content");
     }
     assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
+    // A verification that checks less does not replace one that has found a problem.
     let weaker =
         r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
     assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
     assert_eq!(reports().await, ["2", "3", "4"]);
+    // The node limits the number of reports, and the length of their strings.
     for archive in 0..20 {
         send("copy", &format!("/{archive}"), &"ä".repeat(600)).await;
     }

@@ -1,6 +1,6 @@
-//! `/v1/backup`: keeps the newest reports of the backup for the status.
+//! `/v1/backup`: receives the reports of `quorate backup`, and keeps the newest ones for the status of this node.
 //!
-//! The reports are only in memory. A disk that is put back cannot bring an old one with it.
+//! The reports are only in memory. So a data directory that is restored cannot bring an outdated report with it.
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
@@ -14,38 +14,51 @@ use super::state::Admin;
 pub(super) const PATH: &str = "/v1/backup";
 /// Both kinds of reports for eight archives.
 const REPORTS_MAX: usize = 16;
+const LEFT_OUT_PARTS_MAX: usize = 16;
+/// Longer strings in a report are truncated.
 const TEXT_CHARS_MAX: usize = 500;
 
 /// The newest report of each archive and kind, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct BackupReports(Mutex<Vec<(BackupReport, Instant)>>);
+pub(super) struct BackupReports(Mutex<Vec<KeptReport>>);
+
+#[derive(Debug)]
+struct KeptReport {
+    report: BackupReport,
+    received_at: Instant,
+}
 
 impl BackupReports {
     fn add(&self, report: BackupReport, now: Instant) {
         let mut reports = self.0.lock();
-        let is_same =
-            |old: &BackupReport| (old.kind, &old.archive) == (report.kind, &report.archive);
-        // A verification that checks less does not show that a problem is gone.
-        let checks_less =
-            |old: &BackupReport| report.left_out.iter().any(|it| !old.left_out.contains(it));
-        if reports.iter().any(|(old, _)| is_same(old) && old.problem.is_some() && checks_less(old))
-        {
-            return;
+        let previous = reports.iter().position(|kept| {
+            kept.report.kind == report.kind && kept.report.archive == report.archive
+        });
+        if let Some(previous) = previous {
+            if would_hide_problem(&report, &reports[previous].report) {
+                return;
+            }
+            reports.remove(previous);
         }
-        reports.retain(|(old, _)| !is_same(old));
         if reports.len() == REPORTS_MAX {
             reports.remove(0);
         }
-        reports.push((report, now));
+        reports.push(KeptReport { report, received_at: now });
     }
 
     pub(super) fn list(&self, now: Instant) -> Vec<ReceivedBackupReport> {
-        let received = |(report, at): &(BackupReport, Instant)| ReceivedBackupReport {
-            report: report.clone(),
-            age_seconds: now.saturating_duration_since(*at).as_secs(),
+        let with_age = |kept: &KeptReport| ReceivedBackupReport {
+            report: kept.report.clone(),
+            age_seconds: now.saturating_duration_since(kept.received_at).as_secs(),
         };
-        self.0.lock().iter().map(received).collect()
+        self.0.lock().iter().map(with_age).collect()
     }
+}
+
+/// A verification that checks less than the previous one does not show that the problem of that one is gone.
+fn would_hide_problem(new: &BackupReport, previous: &BackupReport) -> bool {
+    let checks_less = new.left_out.iter().any(|part| !previous.left_out.contains(part));
+    previous.problem.is_some() && checks_less
 }
 
 pub(super) async fn receive(
@@ -55,12 +68,26 @@ pub(super) async fn receive(
     if report.kind == BackupReportKind::Unknown {
         return Err(HttpError::invalid("`kind` must be `copy` or `verification`"));
     }
-    let BackupReport { archive, cluster_id, restorable, problem, left_out, .. } = &mut report;
-    left_out.truncate(REPORTS_MAX);
-    let times = restorable.iter_mut().flat_map(|times| [&mut times.from, &mut times.to]);
-    for text in [archive, cluster_id].into_iter().chain(problem).chain(left_out).chain(times) {
-        *text = text.chars().take(TEXT_CHARS_MAX).collect();
-    }
+    limit_size(&mut report);
     admin.backup_reports.add(report, admin.driver.now());
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Truncates the lists and strings of a report, because the node keeps it in memory.
+fn limit_size(report: &mut BackupReport) {
+    truncate(&mut report.archive);
+    truncate(&mut report.cluster_id);
+    if let Some(problem) = &mut report.problem {
+        truncate(problem);
+    }
+    if let Some(times) = &mut report.restorable {
+        truncate(&mut times.from);
+        truncate(&mut times.to);
+    }
+    report.left_out.truncate(LEFT_OUT_PARTS_MAX);
+    report.left_out.iter_mut().for_each(truncate);
+}
+
+fn truncate(text: &mut String) {
+    *text = text.chars().take(TEXT_CHARS_MAX).collect();
 }

@@ -1,4 +1,4 @@
-//! `/v1/access`: shows and changes the replicated list of clients.
+//! `/v1/access`: shows and changes the replicated list of clients. [`crate::access`] has the rules.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use super::error::{HttpError, Reply};
 use super::request::{Freshness, JsonBody, Params};
 use super::state::{Admin, AdminState};
 use crate::access::{ProposedChange, admitted, describe};
-use crate::identity::{NodeIdentity, is_name};
+use crate::identity::{NAME_RULE, NodeIdentity, is_name};
 use crate::raft_group::RaftGroup;
 use crate::tasks::level_upgrade::older_members;
 
 pub(super) async fn show(admin: Admin, Params(params): Params<Freshness>) -> Reply<AccessInfo> {
-    let identity = identity(&admin)?;
+    let identity = require_identity(&admin)?;
     let group = admin.current_group(params.stale).await?;
-    let (index, list) = read(group).await?;
-    Ok(Json(info(identity, group, index, &list)))
+    let stored = read_list(group).await?;
+    Ok(Json(access_info(identity, group, &stored)))
 }
 
 pub(super) async fn change(
@@ -32,44 +32,58 @@ pub(super) async fn change(
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<AccessRequest>,
 ) -> Reply<AccessInfo> {
-    let (identity, group) = (identity(&admin)?, admin.group()?);
+    let identity = require_identity(&admin)?;
+    let group = admin.group()?;
     let files = identity.files();
-    let own = operator.certificate();
-    let mut change = parse(&request, &own.name)?;
-    change.cluster_key =
-        files.cluster_keys.first().map_or([0; 32], |key| *key.public_key().as_bytes());
+    let mut change = parse_change(&request, &operator.certificate().name)?;
+    if let Some(newest_key) = files.cluster_keys.first() {
+        change.cluster_key = *newest_key.public_key().as_bytes();
+    }
+
+    // The checks below need the newest list, which only a confirmed leader has.
     if group.apply_status().consistency_checks().forbids_serving()
         || group.consensus().read_index().await.is_err()
     {
         return Err(group.consensus().not_leader().into());
     }
-    let (_, before) = read(group).await?;
-    let mut revoked: BTreeSet<_> = before.revoked.iter().map(|it| it.key).collect();
+    let before = read_list(group).await?.list;
     let after = before.clone().after(&change).ok_or_else(superseded)?;
-    if let Some(again) = change.revoke.iter().find(|it| !revoked.insert(it.key)) {
-        return Err(HttpError::invalid(format!("the key of {} is revoked already", again.name)));
-    }
-    // With `file-only`, the operator is here to repair a list that locks everybody out.
-    let keeps = (!identity.is_file_only).then_some(own);
-    let proposed = ProposedChange { change: &change, reuses_name: request.reuse_name, keeps };
+    check_not_revoked_yet(&change, &before)?;
+    // With `file-only`, the operator may be repairing a list that locks everybody out.
+    let must_keep_access = if identity.is_file_only { None } else { Some(operator.certificate()) };
+    let proposed =
+        ProposedChange { change: &change, reuses_name: request.reuse_name, must_keep_access };
     proposed.check(&files.clients, &before, &after).map_err(|refusal| {
         HttpError::conflict(ErrorCode::AccessRefused, &refusal).hint(refusal.hint())
     })?;
+
     let index = group.change_access(change).await?;
-    Ok(Json(info(identity, group, index, &after)))
+    Ok(Json(access_info(identity, group, &StoredList { index, list: after })))
+}
+
+/// Fails if `change` revokes a key that the list has revoked already, or revokes a key twice.
+fn check_not_revoked_yet(change: &AccessChange, list: &AccessList) -> Result<(), HttpError> {
+    let mut revoked_keys: BTreeSet<_> = list.revoked.iter().map(|revoked| revoked.key).collect();
+    for RevokedKey { name, key } in &change.revoke {
+        if !revoked_keys.insert(*key) {
+            return Err(HttpError::invalid(format!("the key of {name} is revoked already")));
+        }
+    }
+    Ok(())
 }
 
 impl RaftGroup {
     /// Proposes a change of the list of clients, without checking it. Returns the index of its entry. Not
     /// cancel-safe: the list may change all the same.
     pub async fn change_access(&self, change: AccessChange) -> Result<u64, HttpError> {
-        let added: Vec<_> = change.add.iter().map(|it| it.name.clone()).collect();
-        let revoked: Vec<_> = change.revoke.iter().map(|it| it.name.clone()).collect();
+        let added: Vec<_> = change.add.iter().map(|client| client.name.clone()).collect();
+        let revoked: Vec<_> = change.revoke.iter().map(|key| key.name.clone()).collect();
         let operation = Operation::ChangeAccess(change);
         if query::levels(&*self.state().view())?.core < operation.level() {
             return Err(self.level_missing(operation.level()).await);
         }
-        // The gateway gives the entry its time, by which a restore finds it, and must know of revocations.
+        // The proposal goes through the gateway for two reasons. The gateway must know about revocations. It also gives
+        // the entry its time, by which a restore finds it.
         match self.gateway().propose(operation).await {
             Ok(Proposed { index, result: OperationResult::Done }) => {
                 tracing::info!(index, ?added, ?revoked, "the list of clients has changed");
@@ -87,6 +101,7 @@ impl RaftGroup {
         }
     }
 
+    /// Explains why the cluster has not reached the feature level `needed`, which the list of clients requires.
     async fn level_missing(&self, needed: u32) -> HttpError {
         let reasons = older_members(&self.node, &self.members().announced, needed).await;
         if reasons.is_empty() {
@@ -99,7 +114,7 @@ impl RaftGroup {
     }
 }
 
-fn identity(admin: &AdminState) -> Result<&NodeIdentity, HttpError> {
+fn require_identity(admin: &AdminState) -> Result<&NodeIdentity, HttpError> {
     admin.identity.as_ref().ok_or_else(|| {
         let message = "this node has no identity, so it admits everybody";
         HttpError::conflict(ErrorCode::AccessRefused, message)
@@ -108,37 +123,42 @@ fn identity(admin: &AdminState) -> Result<&NodeIdentity, HttpError> {
 }
 
 fn superseded() -> HttpError {
-    HttpError::conflict(ErrorCode::AccessSuperseded, "the list of clients has another version")
+    HttpError::conflict(ErrorCode::AccessSuperseded, "the list of clients has changed meanwhile")
         .hint("read the list again")
 }
 
-/// Returns the list, and an index up to which it has all changes.
-async fn read(group: &RaftGroup) -> Result<(u64, AccessList), HttpError> {
-    let view = group.state().view();
-    let index = view.applied_index();
-    Ok((index, group.node.driver.blocking(move || query::access_list(&*view)).await?))
+struct StoredList {
+    /// `list` has all changes up to this log entry.
+    index: u64,
+    list: AccessList,
 }
 
-fn parse(request: &AccessRequest, operator: &str) -> Result<AccessChange, HttpError> {
-    let named = |name: &str, key: &str| {
-        if !is_name(name) {
-            let rule = "up to 32 of a-z, 0-9 and hyphen, and a letter first";
-            return Err(HttpError::invalid(format!("{name:.40?} is no name: {rule}")));
-        }
-        let key = key.parse::<PublicKey>();
-        let key = key.map_err(|error| HttpError::invalid(format!("the key of {name}: {error}")))?;
-        Ok((name.to_owned(), *key.as_bytes()))
-    };
+async fn read_list(group: &RaftGroup) -> Result<StoredList, HttpError> {
+    let view = group.state().view();
+    let index = view.applied_index();
+    let list = group.node.driver.blocking(move || query::access_list(&*view)).await?;
+    Ok(StoredList { index, list })
+}
+
+/// `operator` is the name of the operator who asks for the change.
+fn parse_change(request: &AccessRequest, operator: &str) -> Result<AccessChange, HttpError> {
     let mut change = AccessChange { replaces: request.replaces, ..AccessChange::default() };
     for NewKey { name, public_key, rights } in &request.add {
-        let (name, key) = named(name, public_key)?;
+        check_name(name)?;
+        let key = parse_key(name, public_key)?;
         let unknown = || HttpError::invalid(format!("the rights of {name} are unknown"));
         let rights = Rights::from_name(rights).ok_or_else(unknown)?;
-        change.add.push(ClientKey { name, key, rights, added_by: operator.to_owned() });
+        change.add.push(ClientKey {
+            name: name.clone(),
+            key,
+            rights,
+            added_by: operator.to_owned(),
+        });
     }
     for NamedKey { name, public_key } in &request.revoke {
-        let (name, key) = named(name, public_key)?;
-        change.revoke.push(RevokedKey { name, key });
+        check_name(name)?;
+        let key = parse_key(name, public_key)?;
+        change.revoke.push(RevokedKey { name: name.clone(), key });
     }
     if change.add.is_empty() && change.revoke.is_empty() {
         return Err(HttpError::invalid("name at least one key to add or to revoke"));
@@ -146,14 +166,30 @@ fn parse(request: &AccessRequest, operator: &str) -> Result<AccessChange, HttpEr
     Ok(change)
 }
 
-fn info(identity: &NodeIdentity, group: &RaftGroup, index: u64, list: &AccessList) -> AccessInfo {
+fn check_name(name: &str) -> Result<(), HttpError> {
+    if !is_name(name) {
+        return Err(HttpError::invalid(format!("{name:.40?} is not a valid name: {NAME_RULE}")));
+    }
+    Ok(())
+}
+
+/// `name` is only for the error message.
+fn parse_key(name: &str, public_key: &str) -> Result<[u8; 32], HttpError> {
+    match public_key.parse::<PublicKey>() {
+        Ok(key) => Ok(*key.as_bytes()),
+        Err(error) => Err(HttpError::invalid(format!("the key of {name}: {error}"))),
+    }
+}
+
+fn access_info(identity: &NodeIdentity, group: &RaftGroup, stored: &StoredList) -> AccessInfo {
+    let list = &stored.list;
     let revoked = list.revoked.iter().map(|RevokedKey { name, key }| NamedKey {
         name: name.clone(),
         public_key: PublicKey::from_bytes(*key).to_string(),
     });
     let members = group.consensus().members().into_iter();
     AccessInfo {
-        index,
+        index: stored.index,
         version: list.version,
         keys: describe(&admitted(&identity.files().clients, list)),
         revoked: revoked.collect(),

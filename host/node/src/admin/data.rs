@@ -33,6 +33,7 @@ pub(super) async fn entries(
     read(&admin, selection.stale, move |state| data::entries(state, &selection)).await
 }
 
+/// Runs `read` on a blocking thread. Unless `stale` is set, first waits until the data of this node is current.
 async fn read<T: Send + 'static>(
     admin: &AdminState,
     stale: bool,

@@ -1,4 +1,4 @@
-//! `/v1/log` and `/v1/archive`: committed entries for a backup, and the place of this node's own archive.
+//! `/v1/log` and `/v1/archive`: committed entries for a backup, and the directory of this node's own archive.
 
 use std::io;
 
@@ -57,11 +57,16 @@ pub(super) async fn log(
 /// If the log cannot be read.
 pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let failed = |error: io::Error| Fault::new(error.to_string());
-    let (log, apply_status) = (group.log(), group.apply_status());
+    let log = group.log();
+    let apply_status = group.apply_status();
     let last = *apply_status.applied().borrow();
-    let Some(applied) = group.state().applied().filter(|_| from <= last) else {
-        let leads = group.gateway().is_serving() && group.health().leader.is_some();
-        return Ok(if leads && from == last + 1 { LogPart::End } else { LogPart::NotApplied });
+    let applied = match group.state().applied() {
+        Some(applied) if from <= last => applied,
+        _ => {
+            // Only a healthy leader knows that no later entry is committed.
+            let leads = group.gateway().is_serving() && group.health().leader.is_some();
+            return Ok(if leads && from == last + 1 { LogPart::End } else { LogPart::NotApplied });
+        }
     };
     // After the install of a snapshot, and until the purge, the log may have entries that never committed.
     // If it has the applied entry, all before it are committed too (Raft's log matching).
@@ -69,7 +74,9 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     if newest.first().is_none_or(|entry| entry.position != applied) {
         return Ok(LogPart::Purged);
     }
-    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, from);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut next = from;
     while next <= last && bytes < FULL_BYTES {
         let piece = log.read_piece(next..last + 1).await.map_err(failed)?;
         if piece.is_empty() {
@@ -85,7 +92,8 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     if entries.is_empty() {
         return Ok(LogPart::Purged);
     }
-    let (cluster, hash) = (log.identity().cluster, apply_status.hash_at(next - 1));
+    let cluster = log.identity().cluster;
+    let hash = apply_status.hash_at(next - 1);
     Ok(LogPart::Entries(Segment { cluster, hash, entries }))
 }
 

@@ -1,4 +1,10 @@
-//! `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and changes of them.
+//! `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: lists the members of the cluster, and changes them.
+//!
+//! A request changes only the *membership plan*, a record in the replicated state. The leader then moves Raft's
+//! membership towards that plan (`tasks/members.rs`).
+//!
+//! A new node gets into the plan in one of two ways. It is *invited*, and joins with a token. Or it takes a *seat*, a
+//! stable position such as "pod 2", whose node gets a new id with each new data directory.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +25,7 @@ use super::state::Admin;
 use crate::config::JoinToken;
 use crate::tasks::formation::Obstacle;
 use crate::tasks::leadership::wait_for_successors;
-use crate::tasks::members::{INVITATION_TIME, LAG_MAX, Members, seats};
+use crate::tasks::members::{LAG_MAX, Members, NOBODY, seats};
 
 /// Largest number of nodes in a plan.
 const NODES_MAX: usize = 64;
@@ -75,50 +81,49 @@ impl Members {
         let seen = self.seen(&plan, &membership);
         let nodes: BTreeSet<NodeId> =
             plan.members.keys().chain(membership.members.keys()).copied().collect();
-        let status = |id| MemberStatus {
-            id,
-            voter: membership.voters.contains(id),
-            answers: seen.answering.contains(&id),
-            behind: seen.behind.get(&id).copied().filter(|_| membership.members.contains_key(&id)),
-            note: seen.note(id),
-        };
-        Ok(nodes.into_iter().map(status).collect())
+        let mut list = Vec::new();
+        for id in nodes {
+            let has_joined = membership.members.contains_key(&id);
+            let note = seen.note(id);
+            list.push(MemberStatus {
+                id,
+                voter: membership.voters.contains(id),
+                answers: seen.answering.contains(&id),
+                behind: if has_joined { seen.behind.get(&id).copied() } else { None },
+                state: note.as_ref().map(|note| note.state.clone()),
+                note: note.map(|note| note.text),
+            });
+        }
+        Ok(list)
     }
 
-    /// Reserves an id for a new node, and makes a token with which the node can join.
+    /// Reserves an id for a new node, and generates a token with which the node can join.
     pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
         let secret: [u8; 16] = self.node.driver.random();
-        let members = self.newest_addresses().into_iter();
-        let members = members.filter_map(|member| member.raft.parse().ok()).collect();
-        let mut token = JoinToken { node: 0, secret, members };
-        let join_until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
+        let members = self.newest_addresses();
+        let addresses = members.iter().filter_map(|member| member.raft.parse().ok()).collect();
+        // The id of the node is known only once the plan has changed.
+        let mut token = JoinToken { node: 0, secret, members: addresses };
+        let join_until_us = self.invitation_expiry_us();
         let plan = self
             .change_plan(|plan| {
-                let is_planned = |node: &NodeId| plan.members.contains_key(node);
-                if let Some(node) = replaces.filter(|node| !is_planned(node)) {
-                    return Err(unknown_node(node));
+                if let Some(replaced) = replaces
+                    && !plan.members.contains_key(&replaced)
+                {
+                    return Err(unknown_node(replaced));
                 }
                 check_room(plan)?;
-                // A new token for the same place replaces an earlier one that nobody has used.
-                let joined = self.node.consensus.members();
-                plan.members.retain(|node, planned| {
-                    replaces.is_none_or(|old| planned.replaces != old) || joined.contains_key(node)
-                });
+                if let Some(replaced) = replaces {
+                    self.drop_unused_invitations(plan, replaced);
+                }
                 let invited = PlannedMember {
                     join_key: token.key(),
                     join_until_us,
-                    replaces: replaces.unwrap_or(0),
+                    replaces: replaces.unwrap_or(NOBODY),
                 };
-                // The node must not count as the node of another one's seat.
-                let settings = &self.node.settings;
-                let seats = settings.peers.keys().filter(|_| settings.seat.is_some());
-                let taken: Vec<_> =
-                    plan.members.keys().chain(seats).map(|it| seat_of(*it)).collect();
-                while taken.contains(&seat_of(plan.next_node)) {
-                    plan.next_node += 1;
-                }
-                plan.members.insert(plan.next_node, invited);
-                plan.next_node += 1;
+                let node = self.next_id_outside_seats(plan);
+                plan.members.insert(node, invited);
+                plan.next_node = node + 1;
                 Ok(())
             })
             .await?;
@@ -130,12 +135,34 @@ impl Members {
         })
     }
 
+    /// Removes earlier invitations to replace the same node, unless a node has joined with them.
+    fn drop_unused_invitations(&self, plan: &mut MembershipPlan, replaced: NodeId) {
+        let joined = self.node.consensus.members();
+        plan.members
+            .retain(|node, planned| planned.replaces != replaced || joined.contains_key(node));
+    }
+
+    /// Returns the next unused id that belongs to no seat in use. Every id maps to a seat, and an invited node must not
+    /// be mistaken for the node of such a seat.
+    fn next_id_outside_seats(&self, plan: &MembershipPlan) -> NodeId {
+        let settings = &self.node.settings;
+        let mut seats_in_use: BTreeSet<u64> = plan.members.keys().copied().map(seat_of).collect();
+        if settings.seat.is_some() {
+            seats_in_use.extend(settings.peers.keys().copied().map(seat_of));
+        }
+        let mut node = plan.next_node;
+        while seats_in_use.contains(&seat_of(node)) {
+            node += 1;
+        }
+        node
+    }
+
     /// Lets a node with an empty data directory take a seat that has no node.
     pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat, HttpError> {
         if !(1..=SEAT_MAX).contains(&seat) {
             return Err(HttpError::invalid(format!("a seat is a number from 1 to {SEAT_MAX}")));
         }
-        let until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
+        let until_us = self.invitation_expiry_us();
         let plan = self
             .change_plan(|plan| {
                 self.check_seat_level()
@@ -146,12 +173,13 @@ impl Members {
                     return Err(HttpError::conflict(ErrorCode::SeatTaken, message)
                         .hint("a node that has lost its data takes its seat again by itself"));
                 }
-                let open = seats::reservation(plan, &members, seat);
-                match open.and_then(|node| plan.members.get_mut(&node)) {
+                let reserved = seats::reservation(plan, &members, seat);
+                match reserved.and_then(|node| plan.members.get_mut(&node)) {
+                    // The seat is open already, and stays open for longer.
                     Some(planned) => planned.join_until_us = until_us,
                     None => {
                         check_room(plan)?;
-                        seats::reserve(plan, seat, 0, until_us);
+                        seats::reserve(plan, seat, NOBODY, until_us);
                     }
                 }
                 Ok(())
@@ -170,13 +198,14 @@ impl Members {
             }
             let membership = self.node.consensus.membership();
             let seen = self.seen(plan, &membership);
-            let voters = membership.voters.newest();
-            let left: BTreeSet<NodeId> =
-                voters.into_iter().filter(|voter| plan.members.contains_key(voter)).collect();
-            let (answering, silent): (Vec<_>, Vec<_>) =
-                left.iter().partition(|voter| seen.answering.contains(voter));
-            if membership.voters.contains(node) && answering.len() <= left.len() / 2 {
-                return Err(would_stop(node, answering.len(), &silent));
+            let mut remaining_voters = membership.voters.newest();
+            remaining_voters.retain(|voter| plan.members.contains_key(voter));
+            let silent: Vec<NodeId> =
+                remaining_voters.difference(&seen.answering).copied().collect();
+            let answering = remaining_voters.len() - silent.len();
+            let keeps_majority = answering > remaining_voters.len() / 2;
+            if membership.voters.contains(node) && !keeps_majority {
+                return Err(majority_lost(node, answering, &silent));
             }
             Ok(())
         })
@@ -221,7 +250,7 @@ impl Members {
         Ok(())
     }
 
-    /// Makes the node transfer leadership whenever another voter can lead, or ends that.
+    /// While this node is drained, it transfers leadership whenever another voter can lead.
     pub fn set_drained(&self, is_drained: bool) {
         tracing::info!(is_drained, "an operator has drained this node, or ended that");
         self.is_drained.send_replace(is_drained);
@@ -278,25 +307,22 @@ fn unknown_node(node: NodeId) -> HttpError {
         .hint("`quorate cluster status` lists the nodes")
 }
 
-/// Returns the error if the other voters would have no majority that answers.
-fn would_stop(node: NodeId, answering: usize, silent: &[&NodeId]) -> HttpError {
-    let names: Vec<String> = silent.iter().map(|silent| format!("node {silent}")).collect();
-    let message = match silent.first() {
-        None => format!("node {node} is the only voter, so the cluster would end"),
-        Some(_) => format!(
-            "without node {node} only {answering} of {} voters would answer, and nothing could be \
-             written: {} is silent",
-            answering + silent.len(),
-            names.join(" and "),
-        ),
+/// Returns the error for removing `node`, if too few of the other voters answer. `silent` are those that do not.
+fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId]) -> HttpError {
+    let Some(first_silent) = silent.first() else {
+        let message = format!("node {node} is the only voter, so the cluster would end");
+        return HttpError::conflict(ErrorCode::MajorityLost, message)
+            .hint("add another node first: `quorate cluster token`");
     };
-    let hint = match silent.first() {
-        None => "add another node first: `quorate cluster token`".to_owned(),
-        Some(silent) => {
-            format!(
-                "start node {silent}, or replace it first: `quorate cluster token --replaces {silent}`"
-            )
-        }
-    };
+    let voters = answering + silent.len();
+    let names: Vec<String> = silent.iter().map(|voter| format!("node {voter}")).collect();
+    let message = format!(
+        "without node {node} only {answering} of {voters} voters would answer, and nothing could be \
+         written: {} is silent",
+        names.join(" and "),
+    );
+    let hint = format!(
+        "start node {first_silent}, or replace it first: `quorate cluster token --replaces {first_silent}`"
+    );
     HttpError::conflict(ErrorCode::MajorityLost, message).hint(&hint)
 }

@@ -6,8 +6,8 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
-use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
-use quorate_engine::PayloadKind as Kind;
+use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode};
+use quorate_core::module::PayloadKind;
 use quorate_gateway::converter::{ConversionError, Converter};
 use quorate_storage::state::AppliedView;
 use serde_json::value::RawValue;
@@ -53,22 +53,15 @@ pub(super) async fn convert(
 /// A valid request.
 #[derive(Debug)]
 enum Conversion {
-    FromJson { kind: Kind, json: String },
-    ToJson { kind: Kind, payload: Vec<u8>, index: Option<u64> },
+    FromJson { kind: PayloadKind, json: String },
+    ToJson { kind: PayloadKind, payload: Vec<u8>, index: Option<u64> },
 }
 
 impl TryFrom<ConversionRequest> for Conversion {
     type Error = HttpError;
 
     fn try_from(request: ConversionRequest) -> Result<Self, HttpError> {
-        let kind = match request.kind {
-            PayloadKind::Command => Kind::Command,
-            PayloadKind::Response => Kind::Response,
-            PayloadKind::Query => Kind::Query,
-            PayloadKind::Answer => Kind::Answer,
-            PayloadKind::Request => Kind::Request,
-            PayloadKind::Error => Kind::ApplicationError,
-        };
+        let kind = request.kind;
         match (request.json, request.payload, request.index) {
             (Some(json), None, None) => {
                 Ok(Self::FromJson { kind, json: Box::<str>::from(json).into() })
@@ -83,7 +76,7 @@ impl TryFrom<ConversionRequest> for Conversion {
     }
 }
 
-/// Also returns the data with the newest module.
+/// Returns the converter, and a view of the state in which the newest module is active.
 async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), HttpError> {
     // Clients wait for a module in the same way while the node starts.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
@@ -91,7 +84,7 @@ async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), 
     Ok((group.converter().clone(), group.state().view()))
 }
 
-/// Checks the JSON of a module.
+/// Checks that a module has returned valid JSON.
 fn module_json(json: String) -> Result<Box<RawValue>, HttpError> {
     RawValue::from_string(json).map_err(|error| {
         let message = format!("the module did not return valid JSON: {error}");

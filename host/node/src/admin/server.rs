@@ -74,11 +74,11 @@ impl Handshake for OperatorHandshake {
         remote: SocketAddr,
     ) -> io::Result<(Box<dyn ByteStream>, Operator)> {
         let Some(identity) = &self.0 else {
-            return Ok((Box::new(stream), Operator::unproven(remote)));
+            return Ok((Box::new(stream), Operator::unauthenticated(remote)));
         };
         let tls = identity.tls.borrow().clone();
         let (stream, names) = tls.accept(stream).await?;
-        Ok((Box::new(stream), Operator::named(&names, remote, identity.curve.clone())))
+        Ok((Box::new(stream), Operator::with_certificate(&names, remote, identity.curve.clone())))
     }
 }
 

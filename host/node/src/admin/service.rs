@@ -1,15 +1,16 @@
-//! `/v1/service`: the place of the cluster, and its stuck pairs.
+//! `/v1/service`: shows the place of this cluster in its service, and the messages to other clusters that are stuck.
 //!
-//! The node reads the records of the library itself (docs/internals/module-abi.md), because the active module may be
-//! one without messages.
+//! A module can send messages to other services. They wait in its outbox until a relay process delivers them. For each
+//! receiving partition, the SDK keeps one record, a *pair*. The node reads these records itself
+//! (docs/internals/module-abi.md). It cannot ask the active module, which may be a version without messages.
 
 use std::time::Duration;
 
 use axum::Json;
-use quorate_admin_api::{PlaceInfo, ServiceInfo};
+use quorate_admin_api::ServiceInfo;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView, Visit};
-use quorate_gateway::place::{STRANDED, StoredPlace, scan_collection};
+use quorate_gateway::reserved::{STRANDED, scan_collection, stored_place};
 use quorate_schema::Schema;
 use serde::Deserialize;
 
@@ -17,8 +18,9 @@ use super::error::Reply;
 use super::request::{Freshness, Params};
 use super::state::Admin;
 
+/// The collection in which the SDK keeps the pairs.
 const PAIRS: &[u8] = b"quorate.pairs";
-/// A pair is stuck if a message has waited for longer, as when no relay runs.
+/// A pair is stuck if a message has waited for longer than this, for example because no relay runs.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The sender's record of its messages to one partition.
@@ -27,9 +29,11 @@ struct StoredPair {
     service: String,
     /// 0 for messages that are not routed yet.
     partition: u32,
+    /// Number of messages that are not delivered yet.
     waiting: u64,
     /// The time of the oldest waiting message, in microseconds since 1970.
     since: u64,
+    /// The reason why the delivery has stopped.
     stopped: Option<String>,
 }
 
@@ -39,46 +43,62 @@ pub(super) async fn show(
 ) -> Reply<ServiceInfo> {
     let view = admin.current_group(stale).await?.state().view();
     let now_us = admin.driver.wall_us();
-    Ok(Json(admin.driver.blocking(move || read(&*query::visible_state(view)?, now_us)).await?))
+    let read = move || service_info(&*query::visible_state(view)?, now_us);
+    Ok(Json(admin.driver.blocking(read).await?))
 }
 
-fn read(state: &dyn StateView, now_us: u64) -> Result<ServiceInfo, Fault> {
-    let mut pairs: Vec<StoredPair> = Vec::new();
+fn service_info(state: &dyn StateView, now_us: u64) -> Result<ServiceInfo, Fault> {
+    let pairs = read_pairs(state)?;
+    let mut stuck_pairs: Vec<_> = pairs.iter().filter_map(|pair| pair.problem(now_us)).collect();
+    let has_waiting_messages = pairs.iter().any(|pair| pair.waiting > 0);
+    let has_findings = has_waiting_messages || !stuck_pairs.is_empty();
+    if has_findings && !active_module_has_outbox(state)? {
+        // No relay can update the records of an earlier module, so only their waiting messages still matter.
+        stuck_pairs.clear();
+        if has_waiting_messages {
+            stuck_pairs.push(STRANDED.to_owned());
+        }
+    }
+    Ok(ServiceInfo { place: stored_place(state)?, stuck_pairs })
+}
+
+fn read_pairs(state: &dyn StateView) -> Result<Vec<StoredPair>, Fault> {
+    let mut pairs = Vec::new();
     scan_collection(state, PAIRS, |json| {
-        // A module without the library may write other bytes here.
-        pairs.extend(serde_json::from_slice(json).ok());
+        // A module without the SDK may write other bytes here.
+        if let Ok(pair) = serde_json::from_slice::<StoredPair>(json) {
+            pairs.push(pair);
+        }
         Visit::More
     })?;
-    let mut stuck_pairs: Vec<_> = pairs.iter().filter_map(|pair| pair.problem(now_us)).collect();
-    let is_waiting = pairs.iter().any(|pair| pair.waiting > 0);
-    if (is_waiting || !stuck_pairs.is_empty()) && !has_outbox(state)? {
-        // No relay can update these records, so only waiting messages still matter.
-        stuck_pairs = Vec::from_iter(is_waiting.then(|| STRANDED.to_owned()));
-    }
-    let place = StoredPlace::read(state)?
-        .map(|StoredPlace { service, partition, count }| PlaceInfo { service, partition, count });
-    Ok(ServiceInfo { place, stuck_pairs })
+    Ok(pairs)
 }
 
-/// Reads the whole code of the active module.
-fn has_outbox(state: &dyn StateView) -> Result<bool, Fault> {
-    Ok(Schema::stored(state, None)?.is_some_and(|it| it.document()["outboxes"].is_object()))
+/// Expensive: reads the whole code of the active module.
+fn active_module_has_outbox(state: &dyn StateView) -> Result<bool, Fault> {
+    let schema = Schema::stored(state, None)?;
+    Ok(schema.is_some_and(|schema| schema.document()["outboxes"].is_object()))
 }
 
 impl StoredPair {
+    /// Returns a sentence for operators if the pair is stuck.
     fn problem(&self, now_us: u64) -> Option<String> {
         let Self { service, partition, waiting, since, stopped } = self;
-        let to = if *partition == 0 { service.clone() } else { format!("{service} {partition}") };
+        let receiver =
+            if *partition == 0 { service.clone() } else { format!("{service} {partition}") };
         if let Some(why) = stopped {
-            return Some(format!("the messages to {to} have stopped, and {waiting} wait: {why}"));
+            return Some(format!(
+                "the messages to {receiver} have stopped, and {waiting} wait: {why}"
+            ));
         }
         let age = Duration::from_micros(now_us.saturating_sub(*since));
-        (*waiting > 0 && age > WAIT_MAX).then(|| {
-            let age = age.as_secs();
-            format!(
-                "the messages to {to} have waited for {age} s: check the relay and the receiver"
-            )
-        })
+        if *waiting == 0 || age <= WAIT_MAX {
+            return None;
+        }
+        let seconds = age.as_secs();
+        Some(format!(
+            "the messages to {receiver} have waited for {seconds} s: check the relay and the receiver"
+        ))
     }
 }
 
@@ -89,7 +109,8 @@ mod tests {
     #[test]
     fn pair_is_stuck_if_it_has_stopped_or_a_message_is_old() {
         let problem = |waiting, since, stopped: Option<&str>| {
-            let (service, stopped) = ("billing".to_owned(), stopped.map(str::to_owned));
+            let service = "billing".to_owned();
+            let stopped = stopped.map(str::to_owned);
             StoredPair { service, partition: 2, waiting, since, stopped }.problem(100_000_000)
         };
         assert_eq!(problem(0, 0, None), None);

@@ -141,18 +141,21 @@ impl AdminState {
     /// Returns the running node once its data is as fresh as a query, or at once if `stale` is set.
     pub(super) async fn current_group(&self, stale: bool) -> Result<&RaftGroup, HttpError> {
         let group = self.group()?;
-        if !stale && let Err(not_leader) = group.catch_up().await {
-            let Health { leader, problem, .. } = group.health();
-            let refused = match problem.filter(|_| leader.is_none()) {
-                None if not_leader.leader.is_some() => not_leader.into(),
-                problem => {
-                    let problem = problem.as_deref().unwrap_or("no majority confirms the leader");
-                    let message = format!("the data may be old: {problem}");
-                    HttpError::unavailable(ErrorCode::NoLeader, message)
-                }
-            };
-            return Err(refused.hint("ask another node, or accept old data with `?stale=true`"));
+        if stale {
+            return Ok(group);
         }
-        Ok(group)
+        let Err(not_leader) = group.catch_up().await else {
+            return Ok(group);
+        };
+        let may_be_old = |problem: &str| {
+            HttpError::unavailable(ErrorCode::NoLeader, format!("the data may be old: {problem}"))
+        };
+        let error: HttpError = match group.health() {
+            Health { leader: None, problem: Some(problem), .. } => may_be_old(&problem),
+            // The error sends the client to the leader.
+            _ if not_leader.leader.is_some() => not_leader.into(),
+            _ => may_be_old("no majority confirms the leader"),
+        };
+        Err(error.hint("ask another node, or accept old data with `?stale=true`"))
     }
 }

@@ -1,12 +1,11 @@
-//! `/v1/tunnel`: connects an operator who reaches only this node to a port of a member.
+//! `/v1/tunnel`: connects an operator who can reach only this node to a port of another member, as `--via` needs.
 //!
-//! This node only copies bytes. So the operator and the member check each other as on a direct connection.
+//! This node only copies bytes. So the operator and the member authenticate each other as on a direct connection.
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::http::{Method, StatusCode};
-use quorate_admin_api::ErrorCode;
+use quorate_admin_api::{ErrorCode, MemberInfo};
 use quorate_http::server::Tunnel;
 use quorate_zmtp::tcp::connect_tcp;
 use serde::Deserialize;
@@ -14,7 +13,6 @@ use serde::Deserialize;
 use super::error::HttpError;
 use super::request::Params;
 use super::state::Admin;
-use super::status::status;
 
 pub(super) const PATH: &str = "/v1/tunnel";
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -32,16 +30,18 @@ pub(super) async fn open(
     method: Method,
     Params(TunnelParams { to }): Params<TunnelParams>,
 ) -> Result<Tunnel, HttpError> {
-    let driver = admin.driver.clone();
-    let Json(status) = status(admin).await;
-    let mut members = status.members.iter();
-    if !members.any(|it| to == *if method == Method::POST { &it.client } else { &it.admin }) {
+    let status = admin.status();
+    let has_address = |member: &MemberInfo| {
+        if method == Method::POST { member.client == to } else { member.admin == to }
+    };
+    if !status.members.iter().any(has_address) {
         let message = format!("node {} knows no member with this address", status.node_id);
         return Err(HttpError::invalid(message));
     }
+    let address = to.strip_prefix("tcp://").unwrap_or(&to);
     let connected = tokio::select! {
-        connected = connect_tcp(to.strip_prefix("tcp://").unwrap_or(&to)) => connected,
-        () = driver.sleep(CONNECT_TIME_MAX) => Err(std::io::ErrorKind::TimedOut.into()),
+        connected = connect_tcp(address) => connected,
+        () = admin.driver.sleep(CONNECT_TIME_MAX) => Err(std::io::ErrorKind::TimedOut.into()),
     };
     connected.map(Tunnel::to).map_err(|error| {
         let message = format!("node {} cannot connect to it: {error}", status.node_id);

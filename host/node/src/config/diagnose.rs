@@ -1,4 +1,4 @@
-//! Errors of a configuration. Each one shows its place: a line of the file, a variable or a flag.
+//! Errors of a configuration. Each one shows its location: a line of the file, a variable or a flag.
 
 use std::fmt::{self, Write as _};
 use std::ops::Range;
@@ -96,13 +96,15 @@ pub(super) fn excerpt(file: &Path, text: &str, span: Range<usize>) -> String {
 
 /// Returns the whole lines of `text` that `span` touches.
 pub(super) fn lines_around(text: &str, span: Range<usize>) -> &str {
-    let [start, end] = [span.start, span.end].map(|at| floor_char_boundary(text, at));
-    let start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
-    &text[start..text[end..].find('\n').map_or(text.len(), |newline| end + newline)]
+    let start = floor_char_boundary(text, span.start);
+    let end = floor_char_boundary(text, span.end);
+    let first_line_start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
+    let last_line_end = text[end..].find('\n').map_or(text.len(), |newline| end + newline);
+    &text[first_line_start..last_line_end]
 }
 
-/// Returns a hint if `text` has a character that looks like another one, or like none. Text from web pages and word
-/// processors has such characters.
+/// Returns a hint if `text` has a character that looks like a different one, or is invisible. Text from web pages and
+/// word processors has such characters.
 pub(super) fn misleading_character(text: &str) -> Option<String> {
     text.chars().find_map(|char| {
         let (name, advice) = match char {

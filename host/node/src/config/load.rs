@@ -153,7 +153,7 @@ fn has_key(tables: &Table, table: &str, key: &str) -> bool {
 /// Reads and checks a configuration. Accesses no file but the one in `layers`.
 ///
 /// # Errors
-/// All problems at once, with their places. If the file cannot be parsed, only that is reported.
+/// All problems at once, with their locations. If the file cannot be parsed, only that is reported.
 pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     let file = match &layers.file {
         Some(path) => Some((path.as_path(), read(path)?)),
@@ -183,16 +183,16 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     ];
     for (key, value) in paths {
         if let Some(Origin::File(path)) = origins.get(key)
-            && let (Some(folder), Some(value)) = (path.parent(), value)
+            && let (Some(directory), Some(value)) = (path.parent(), value)
         {
-            *value = folder.join(&*value);
+            *value = directory.join(&*value);
         }
     }
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
     let problems: Vec<_> = violations(&config)
         .into_iter()
         .map(|violation| {
-            let place = place(&violation.keys, &origins, file);
+            let place = location(&violation.keys, &origins, file);
             Problem { message: violation.message, place, hint: violation.hint }
         })
         .collect();
@@ -307,8 +307,8 @@ fn defaults() -> Table {
     Table::try_from(Config::default()).expect("the defaults are plain values")
 }
 
-/// Finds the place where one of `keys` was set. Variables and flags come before the file.
-fn place(
+/// Finds the location at which one of `keys` was set. Variables and flags come before the file.
+fn location(
     keys: &[String],
     origins: &BTreeMap<String, Origin>,
     file: Option<(&Path, &str)>,

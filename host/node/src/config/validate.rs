@@ -208,8 +208,10 @@ fn cluster(config: &Config, check: &mut Check) {
 
 fn raft(config: &Config, check: &mut Check) {
     let raft = &config.raft;
-    let (heartbeat, election) = (raft.heartbeat_interval, raft.election_timeout);
-    let (heartbeat_key, election_key) = ("raft.heartbeat-interval", "raft.election-timeout");
+    let heartbeat = raft.heartbeat_interval;
+    let heartbeat_key = "raft.heartbeat-interval";
+    let election = raft.election_timeout;
+    let election_key = "raft.election-timeout";
     let minute = Duration::from_secs(60);
     check.duration(heartbeat_key, heartbeat, Duration::from_millis(10), minute);
     if election.min >= election.max || election.max > 10 * minute {
@@ -253,8 +255,8 @@ fn users(config: &Config, check: &mut Check) {
     check.within("users.body-max", users.body_max, Size::kib(1), Size::mib(4));
     let Some(issuer) = &users.issuer else {
         let lists = [&users.claims, &users.required_claims, &users.issuer_aliases];
-        if users.audience.is_some() || users.keys.is_some() || lists.iter().any(|it| !it.is_empty())
-        {
+        let has_list = lists.iter().any(|list| !list.is_empty());
+        if users.audience.is_some() || users.keys.is_some() || has_list {
             let hint = "name the provider, as its tokens do in `iss`";
             check.fail(&["users"], format!("{ISSUER} is missing"), hint);
         }
@@ -284,7 +286,7 @@ fn users(config: &Config, check: &mut Check) {
     needs_tokens(ISSUER, config, check);
 }
 
-/// Fails if the node trusts a request without a token, although `key` opens it to the public.
+/// The setting `key` opens the HTTP API to the public. So this fails if the node would trust a request without a token.
 fn needs_tokens(key: &str, config: &Config, check: &mut Check) {
     if config.security.identity.is_none() {
         let message =
@@ -310,11 +312,11 @@ fn genesis(config: &Config, check: &mut Check) {
         check.duration(key, timeout, Duration::from_millis(100), 7 * DAY);
     }
     let [timeout, min, max] = timeouts;
-    for (low, high) in [(min, timeout), (timeout, max)] {
-        if low.1 > high.1 && !high.1.is_zero() {
-            let (low_text, high_text) = (text(low.1), text(high.1));
-            let message = format!("{} ({low_text}) is more than {} ({high_text})", low.0, high.0);
-            check.fail(&[low.0, high.0], message, None);
+    for ((low_key, low), (high_key, high)) in [(min, timeout), (timeout, max)] {
+        if low > high && !high.is_zero() {
+            let message =
+                format!("{low_key} ({}) is more than {high_key} ({})", text(low), text(high));
+            check.fail(&[low_key, high_key], message, None);
         }
     }
     check.within("genesis.sessions-max", genesis.sessions_max, 1, 10_000_000);

@@ -1,54 +1,66 @@
+//! Starts a `NodeIdentity` from files in a temporary directory, and changes these files.
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
 
+use quorate_core::access::AccessList;
+use quorate_gateway::client_socket::Caller;
+use quorate_raft::network::tls::named_seat;
+use quorate_runtime::drive::Driver;
 use quorate_tests::authority::{Authority, Issued};
+use quorate_zmtp::ServerSecurity;
+use quorate_zmtp::curve::{PublicKey, SecretKey};
+use tokio::sync::watch;
 
+use super::text_file::is_private;
 use super::*;
 
-/// A file, a part of its error, and the change that causes the error.
+/// The file that the error must name, a part of its message, and the change that causes the error.
 type Broken = (&'static str, &'static str, fn(&Authority, &Path));
 
 const CURVE_KEY: &str = "JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6";
 const BILLING: &str = "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID";
 
-fn write(folder: &Path, name: &str, text: &str) {
-    let file = folder.join(name);
+fn write(directory: &Path, name: &str, text: &str) {
+    let file = directory.join(name);
     fs::write(&file, text).unwrap();
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
 }
 
-fn write_certificate(folder: &Path, issued: &Issued) {
-    write(folder, CERTIFICATE, &issued.certificate);
-    write(folder, KEY, &issued.key);
+fn write_certificate(directory: &Path, issued: &Issued) {
+    write(directory, CERTIFICATE, &issued.certificate);
+    write(directory, KEY, &issued.key);
 }
 
 /// Writes the identity of node 2.
-fn folder(authority: &Authority) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path(), AUTHORITIES, &authority.certificate);
-    write_certificate(folder.path(), &authority.issue(&["node", "node-2"]));
-    write(folder.path(), CURVE_KEYS, &format!("{CURVE_KEY}\n"));
-    write(folder.path(), CLIENTS, &format!("# NAME KEY RIGHTS\nbilling {BILLING} query\n"));
-    folder
+fn identity_directory(authority: &Authority) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), AUTHORITIES, &authority.certificate);
+    write_certificate(directory.path(), &authority.issue(&["node", "node-2"]));
+    write(directory.path(), CURVE_KEYS, &format!("{CURVE_KEY}\n"));
+    write(directory.path(), CLIENTS, &format!("# NAME KEY RIGHTS\nbilling {BILLING} query\n"));
+    directory
 }
 
-async fn start(folder: &Path) -> Result<NodeIdentity, IdentityError> {
-    NodeIdentity::start(folder, 2, None, &Driver::node().unwrap()).await
+async fn start(directory: &Path) -> Result<NodeIdentity, IdentityError> {
+    NodeIdentity::start(directory, 2, None, &Driver::node().unwrap()).await
 }
 
 #[tokio::test]
 async fn node_finds_the_certificate_of_its_seat() {
-    let (authority, driver) = (Authority::new(), Driver::node().unwrap());
-    let folder = folder(&authority);
+    let authority = Authority::new();
+    let driver = Driver::node().unwrap();
+    let directory = identity_directory(&authority);
     let start =
-        async |seat| NodeIdentity::start(folder.path(), 1000 + seat, Some(seat), &driver).await;
+        async |seat| NodeIdentity::start(directory.path(), 1000 + seat, Some(seat), &driver).await;
     // The certificate of node 2 would not be valid for its successor.
     let error = start(2).await.unwrap_err();
     assert_eq!(error.problem, "this is seat 2, but the certificate is for node, node-2");
-    write_certificate(folder.path(), &authority.issue(&["node", "seat-2"]));
+    write_certificate(directory.path(), &authority.issue(&["node", "seat-2"]));
     let shared = authority.issue(&["node", "seat-3"]);
-    write(folder.path(), "seat-3.crt", &shared.certificate);
-    write(folder.path(), "seat-3.key", &shared.key);
+    write(directory.path(), "seat-3.crt", &shared.certificate);
+    write(directory.path(), "seat-3.key", &shared.key);
     for seat in [2, 3] {
         let names = start(seat).await.unwrap().tls.borrow().names();
         assert_eq!(named_seat(&names), Some(seat));
@@ -60,41 +72,47 @@ async fn node_finds_the_certificate_of_its_seat() {
 async fn errors_name_the_file() {
     let authority = Authority::new();
     let read = |change: fn(&Authority, &Path)| {
-        let folder = folder(&authority);
-        change(&authority, folder.path());
+        let directory = identity_directory(&authority);
+        change(&authority, directory.path());
         async move {
-            let error = start(folder.path()).await.unwrap_err();
+            let error = start(directory.path()).await.unwrap_err();
             let name = error.file.file_name().unwrap().to_str().unwrap().to_owned();
             (name, error.problem)
         }
     };
     let cases: [Broken; 14] = [
-        (KEY, "No such file", |_, folder| fs::remove_file(folder.join(KEY)).unwrap()),
-        (KEY, "other users can read it (mode 644)", |_, folder| {
-            fs::set_permissions(folder.join(KEY), Permissions::from_mode(0o644)).unwrap();
+        (KEY, "No such file", |_, directory| fs::remove_file(directory.join(KEY)).unwrap()),
+        (KEY, "other users can read it (mode 644)", |_, directory| {
+            fs::set_permissions(directory.join(KEY), Permissions::from_mode(0o644)).unwrap();
         }),
-        (KEY, "no private key", |_, folder| write(folder, KEY, "")),
-        (AUTHORITIES, "no certificate", |_, folder| write(folder, AUTHORITIES, "x")),
-        (CERTIFICATE, "this is node 2, but the certificate is for node, node-3", |by, folder| {
-            write_certificate(folder, &by.issue(&["node", "node-3"]));
+        (KEY, "no private key", |_, directory| write(directory, KEY, "")),
+        (AUTHORITIES, "no certificate", |_, directory| write(directory, AUTHORITIES, "x")),
+        (
+            CERTIFICATE,
+            "this is node 2, but the certificate is for node, node-3",
+            |authority, directory| {
+                write_certificate(directory, &authority.issue(&["node", "node-3"]));
+            },
+        ),
+        (CERTIFICATE, "the certificate has expired", |authority, directory| {
+            write_certificate(directory, &authority.issue_until(&["node", "node-2"], 2020));
         }),
-        (CERTIFICATE, "the certificate has ended", |by, folder| {
-            write_certificate(folder, &by.issue_until(&["node", "node-2"], 2020));
-        }),
-        (CERTIFICATE, "", |_, folder| {
-            write_certificate(folder, &Authority::new().issue(&["node", "node-2"]));
+        (CERTIFICATE, "", |_, directory| {
+            write_certificate(directory, &Authority::new().issue(&["node", "node-2"]));
         }),
         // The key belongs to another certificate.
-        (CERTIFICATE, "", |by, folder| write(folder, KEY, &by.issue(&["node"]).key)),
-        (CURVE_KEYS, "has no key", |_, folder| write(folder, CURVE_KEYS, "\n")),
-        (CURVE_KEYS, "40 characters", |_, folder| write(folder, CURVE_KEYS, "short")),
-        (CLIENTS, "the file is empty", |_, folder| write(folder, CLIENTS, "")),
-        (CLIENTS, "line 1: 1 words", |_, folder| write(folder, CLIENTS, "billing")),
-        (CLIENTS, "line 1: \"write\"", |_, folder| {
-            write(folder, CLIENTS, &format!("billing {BILLING} query,write"));
+        (CERTIFICATE, "", |authority, directory| {
+            write(directory, KEY, &authority.issue(&["node"]).key)
         }),
-        (CLIENTS, "line 2: an earlier line has the same key", |_, folder| {
-            write(folder, CLIENTS, &format!("a {BILLING} query\nb {BILLING} command"));
+        (CURVE_KEYS, "has no key", |_, directory| write(directory, CURVE_KEYS, "\n")),
+        (CURVE_KEYS, "40 characters", |_, directory| write(directory, CURVE_KEYS, "short")),
+        (CLIENTS, "the file is empty", |_, directory| write(directory, CLIENTS, "")),
+        (CLIENTS, "line 1: 1 words", |_, directory| write(directory, CLIENTS, "billing")),
+        (CLIENTS, "line 1: \"write\"", |_, directory| {
+            write(directory, CLIENTS, &format!("billing {BILLING} query,write"));
+        }),
+        (CLIENTS, "line 2: an earlier line has the same key", |_, directory| {
+            write(directory, CLIENTS, &format!("a {BILLING} query\nb {BILLING} command"));
         }),
     ];
     for (file, expected, change) in cases {
@@ -107,26 +125,30 @@ async fn errors_name_the_file() {
 #[tokio::test(start_paused = true)]
 async fn changed_files_are_used_without_a_restart() {
     let authority = Authority::new();
-    let folder = folder(&authority);
-    let mut identity = start(folder.path()).await.unwrap().with_file_only();
+    let directory = identity_directory(&authority);
+    let mut identity = start(directory.path()).await.unwrap().with_file_only();
     identity.curve.changed().await.unwrap();
     let mut security = identity.client_security(false, &Driver::node().unwrap());
     let key: PublicKey = BILLING.parse().unwrap();
-    let (name, own) = ("billing".to_owned(), Some(*key.as_bytes()));
-    let billing = Caller { name, key: own, may_command: false, may_query: true };
+    let billing = Caller {
+        name: "billing".to_owned(),
+        key: Some(*key.as_bytes()),
+        may_command: false,
+        may_query: true,
+    };
     assert_eq!(identity.curve.borrow().caller(&key), Some(billing));
     // Nodes connect as well, with the key of the cluster.
     let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
     assert_eq!(security.borrow_and_update().clients, [key, cluster].into());
 
     // A certificate of another node is not used. The clients can change nevertheless.
-    write_certificate(folder.path(), &authority.issue(&["node", "node-3"]));
-    write(folder.path(), CLIENTS, "# nobody\n");
+    write_certificate(directory.path(), &authority.issue(&["node", "node-3"]));
+    write(directory.path(), CLIENTS, "# nobody\n");
     security.changed().await.unwrap();
     assert_eq!(security.borrow().clients, [cluster].into());
     identity.errors[0].wait_for(Option::is_some).await.unwrap();
     assert!(identity.problem().unwrap().contains("the certificate is for node, node-3"));
-    write_certificate(folder.path(), &authority.issue_until(&["node", "node-2"], 2900));
+    write_certificate(directory.path(), &authority.issue_until(&["node", "node-2"], 2900));
     identity.tls.changed().await.unwrap();
     assert_eq!(identity.problem(), None);
     assert_eq!(identity.tls.borrow().names(), ["node", "node-2"]);
@@ -136,11 +158,13 @@ async fn changed_files_are_used_without_a_restart() {
 
 #[tokio::test]
 async fn callers_wait_for_the_replicated_list() {
-    let (folder, driver) = (folder(&Authority::new()), Driver::node().unwrap());
+    let directory = identity_directory(&Authority::new());
+    let driver = Driver::node().unwrap();
     let secret = SecretKey::generate();
-    write(folder.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
-    let identity = start(folder.path()).await.unwrap();
-    let (http, hash) = (identity.http_clients(false), identity.clients_hash());
+    write(directory.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
+    let identity = start(directory.path()).await.unwrap();
+    let http = identity.http_clients(false);
+    let hash = identity.clients_hash();
     let mut security = identity.client_security(true, &driver);
     assert_eq!(**security.borrow(), ServerSecurity::pending());
     assert_eq!(http(Some(&bearer_token(&secret))), Err(quorate_http::CLIENTS_UNKNOWN));
@@ -159,24 +183,24 @@ async fn callers_wait_for_the_replicated_list() {
 #[tokio::test]
 async fn files_are_read_as_editors_save_them() {
     let authority = Authority::new();
-    let expected = start(folder(&authority).path()).await.unwrap().clients_hash();
+    let expected = start(identity_directory(&authority).path()).await.unwrap().clients_hash();
     for (begin, line_end) in [("\u{feff}", "\r\n"), ("", "\r"), ("\n", " \t\n  ")] {
-        let folder = folder(&authority);
+        let directory = identity_directory(&authority);
         for name in [AUTHORITIES, CERTIFICATE, KEY, CURVE_KEYS, CLIENTS] {
-            let text = fs::read_to_string(folder.path().join(name)).unwrap();
-            write(folder.path(), name, &format!("{begin}{}", text.replace('\n', line_end)));
+            let text = fs::read_to_string(directory.path().join(name)).unwrap();
+            write(directory.path(), name, &format!("{begin}{}", text.replace('\n', line_end)));
         }
-        assert_eq!(start(folder.path()).await.unwrap().clients_hash(), expected, "{line_end:?}");
+        assert_eq!(start(directory.path()).await.unwrap().clients_hash(), expected, "{line_end:?}");
     }
 }
 
 #[tokio::test]
 async fn hash_of_the_clients_covers_names_and_rights() {
-    let folder = folder(&Authority::new());
+    let directory = identity_directory(&Authority::new());
     let mut hashes = std::collections::BTreeSet::new();
     for list in ["# nobody", "a KEY query", "b KEY query", "a KEY command,query", "a KEY command"] {
-        write(folder.path(), CLIENTS, &list.replace("KEY", BILLING));
-        assert!(hashes.insert(start(folder.path()).await.unwrap().clients_hash()), "{list}");
+        write(directory.path(), CLIENTS, &list.replace("KEY", BILLING));
+        assert!(hashes.insert(start(directory.path()).await.unwrap().clients_hash()), "{list}");
     }
 }
 

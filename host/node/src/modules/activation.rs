@@ -64,7 +64,8 @@ impl ModuleManager {
         self.activate_after(request, std::future::ready(Ok(None))).await
     }
 
-    /// Runs `clearance` as the last step before the proposal.
+    /// Like [`ModuleManager::activate`], but awaits `clearance` as the last step before the proposal. It can refuse the
+    /// activation, or return a hold that keeps other proposals from coming first.
     pub(super) async fn activate_after(
         &self,
         request: &ActivationRequest,
@@ -97,7 +98,8 @@ impl ModuleManager {
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook = hook(&operation);
-        let proposed = self.propose_during(clearance.await?, operation).await?;
+        let hold = clearance.await?;
+        let proposed = self.propose_during(hold, operation).await?;
         // The entry may have begun a migration, which other requests must be able to abort.
         drop(turn);
         self.activation_result(request.hash, hook, proposed).await

@@ -88,7 +88,7 @@ pub struct NodeReadiness {
 pub struct ActivationFailure {
     /// A stable slug.
     pub code: &'static str,
-    /// Includes the panics and traps that this node saw, with their place in the module.
+    /// Includes the panics and traps that this node saw, with their location in the source of the module.
     pub message: String,
 }
 
@@ -216,7 +216,9 @@ impl Error {
                  back from the active module (docs/build/migrations.md)"
             }
             Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
-            Self::LosesData(_) => "the option `accept` lists the places that may change",
+            Self::LosesData(_) => {
+                "the option `accept` lists the collections and fields that may change"
+            }
             Self::CheckUnfinished(_) => {
                 "the cluster is unchanged; remove the cause, and deploy again"
             }

@@ -29,7 +29,7 @@ pub struct LogLine {
     pub time_us: u64,
     pub module: ModuleHash,
     /// The operation in the log that the module worked on. `None` for queries.
-    pub place: Option<OperationId>,
+    pub operation: Option<OperationId>,
     pub event: Diagnostic,
 }
 
@@ -88,9 +88,12 @@ impl ModuleLog {
     /// Returns the number of the last line before the entry at `index` was applied.
     pub fn count_before(&self, index: u64) -> u64 {
         let kept = self.kept();
-        let mut lines = kept.lines.iter();
-        let first = lines.find(|line| line.place.is_some_and(|place| place.index == index));
-        first.map_or_else(|| *self.0.newest.borrow(), |line| line.number - 1)
+        let is_of_entry =
+            |line: &&LogLine| line.operation.is_some_and(|operation| operation.index == index);
+        match kept.lines.iter().find(is_of_entry) {
+            Some(first) => first.number - 1,
+            None => *self.0.newest.borrow(),
+        }
     }
 
     /// Follows the number of the newest line.
@@ -189,7 +192,7 @@ impl DiagnosticSink for ModuleLog {
         let mut kept = self.kept();
         let number = *self.0.newest.borrow() + 1;
         let line =
-            LogLine { number, time_us, module: origin.module, place: origin.operation, event };
+            LogLine { number, time_us, module: origin.module, operation: origin.operation, event };
         kept.bytes += LINE_BYTES + text_bytes(&line.event);
         kept.lines.push_back(line);
         while kept.lines.len() > LINES_MAX || kept.bytes > BYTES_MAX {

@@ -1,4 +1,6 @@
-//! The operations that operators run on modules.
+//! [`ModuleManager`], through which operators upload, try and activate modules on the leader.
+//!
+//! This file has its state and the shared helpers. The operations are in `upload`, `dry_run` and `activation`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +41,8 @@ pub struct ModuleManager {
     pub(super) deps: Arc<ManagerDeps>,
     /// Held during a dry run.
     pub(super) dry_run_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the clients of two modules are compared, which must not wait for a long dry run or check of the data.
+    /// Held while the interfaces of two modules are compared. That must not wait for a long dry run or check of the
+    /// data.
     pub(super) client_check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held by the thread that checks the data.
     pub(super) data_check_turn: Arc<tokio::sync::Mutex<()>>,
@@ -114,6 +117,7 @@ impl ModuleManager {
         self.propose_during(None, operation).await
     }
 
+    /// Proposes `operation`. With a `hold`, it comes before all proposals that the gateway has held back.
     pub(super) async fn propose_during(
         &self,
         hold: Option<ProposalHold>,

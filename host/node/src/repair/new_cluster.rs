@@ -1,4 +1,4 @@
-//! Begins a new cluster with existing data: that of a stopped node (`quorate repair quorum`), or a
+//! Starts a new cluster with existing data: that of a stopped node (`quorate repair quorum`), or a
 //! snapshot (`quorate snapshot restore`).
 //!
 //! The new cluster has another id, and one member. Nodes of the old cluster cannot talk to it, even
@@ -27,6 +27,7 @@ use quorate_storage::log::{EntryKind, ExpectedIdentity, LogEntry, LogStore};
 use quorate_storage::state::{self, ReceiveError, StateStore};
 use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 
+use crate::context::NO_CLUSTER;
 use crate::data_dir::{self, RESTORING_FILE};
 use crate::settings::Tuning;
 use crate::start::error::StartError;
@@ -132,7 +133,7 @@ impl Survivor {
     pub async fn begin_cluster(self) -> Result<(), ForkError> {
         let (log, state) = open(&self.driver, &self.disk, &ExpectedIdentity::Existing).await?;
         // Until the log is written, the state must fit both clusters.
-        state.adopt_cluster([0; 16]);
+        state.adopt_cluster(NO_CLUSTER);
         state.flush_memtable().await?;
         begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
         state.adopt_cluster(log.identity().cluster);
@@ -149,14 +150,16 @@ impl Survivor {
 /// # Errors
 /// [`ForkError::NotEmpty`], or any I/O error.
 pub async fn begin_restore(disk: &Arc<dyn Disk>, driver: &Driver) -> Result<(), ForkError> {
-    // A node may have waited here. Files that cannot be read stay, and are refused below.
+    // A node that only waited for a cluster may have left files here. If they cannot be read, they stay, and are
+    // refused below.
     if !disk.exists(RESTORING_FILE)? {
         let _ = data_dir::remove_unused(driver, disk).await;
     }
     let disk = &**disk;
     // A refused start may leave the reserve. The marker is written under a temporary name first.
-    let is_no_data = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
-    if !disk.list()?.iter().all(is_no_data) && !disk.exists(RESTORING_FILE)? {
+    let is_leftover = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
+    let is_empty = disk.list()?.iter().all(is_leftover);
+    if !is_empty && !disk.exists(RESTORING_FILE)? {
         return Err(ForkError::NotEmpty);
     }
     marker_file::write(disk, RESTORING_FILE, "")?;
@@ -219,9 +222,11 @@ async fn restore_files(
     }
     let received = receiver.finish().await?;
     let last = received.position();
-    let (cluster, view) = (received.cluster(), received.view());
+    let cluster = received.cluster();
+    let view = received.view();
     let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
-    restored.keeps_access = restored.access.version == 0 || keeps_access(&restored.access);
+    let has_access_list = restored.access.version > 0;
+    restored.keeps_access = !has_access_list || keeps_access(&restored.access);
     let members = SavedMembership::of_snapshot(&received)?;
     let missing_plan = missing_plan(&*view, cluster, &members)?;
     drop(view);
@@ -231,11 +236,14 @@ async fn restore_files(
     let membership = begin_log(driver, &log, last, missing_plan).await?;
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
-    // No log entry is needed: other nodes and backups begin with a snapshot of this node.
-    let dropped = (!restored.keeps_access).then(|| (keys::ACCESS_LIST.to_vec(), None));
+    // Deleting the list needs no log entry, because other nodes and backups start from a snapshot of this node.
+    let mut writes = BTreeMap::new();
+    if !restored.keeps_access {
+        writes.insert(keys::ACCESS_LIST.to_vec(), None);
+    }
     // The old membership may have another node with this id. A new node that gets a snapshot with the
     // old membership would refuse this node.
-    state.commit(membership.position, BTreeMap::from_iter(dropped), Some(membership));
+    state.commit(membership.position, writes, Some(membership));
     state.flush_memtable().await?;
     close(log, state).await;
     Ok(restored)
@@ -266,7 +274,7 @@ fn missing_plan(
     if query::membership_plan(view)?.is_some() {
         return Ok(None);
     }
-    if cluster == [0; 16] || membership.members.is_empty() {
+    if cluster == NO_CLUSTER || membership.members.is_empty() {
         return Err(ForkError::NoCluster);
     }
     Ok(Some(MembershipPlan::first(cluster, membership.members.keys())))
@@ -282,14 +290,16 @@ async fn begin_log(
     let Identity { node, incarnation, .. } = log.identity();
     // The leader adds its addresses.
     let member = Member { incarnation, ..Member::default() };
-    let after = |entries| LogPosition { index: last.index + entries, ..last };
+    let after = |count| LogPosition { index: last.index + count, ..last };
     let (entry, membership) = only_member(after(1), node, member);
-    let plan = missing_plan.map(|plan| {
+    let mut entries = vec![entry];
+    if let Some(plan) = missing_plan {
         let operations = vec![Operation::SetMembershipPlan(plan)];
         let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
-        LogEntry { position: after(2), kind: EntryKind::Normal, content }
-    });
-    log.fork(driver.random(), [entry].into_iter().chain(plan).collect()).await?;
+        entries.push(LogEntry { position: after(2), kind: EntryKind::Normal, content });
+    }
+    let new_cluster_id = driver.random();
+    log.fork(new_cluster_id, entries).await?;
     Ok(membership)
 }
 

@@ -1,7 +1,10 @@
-//! Checks a configuration without starting its node.
+//! `quorate config check`: finds the mistakes that would keep a node from starting, without starting it.
+//!
+//! `config/validate.rs` has already checked the values. This file checks the files and addresses that they name, and
+//! warns about settings that have no effect.
 
 use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::net::{IpAddr, UdpSocket};
 
 use quorate_engine::Engine;
 use quorate_runtime::drive::Driver;
@@ -13,15 +16,16 @@ use crate::identity::{self, IdentityError};
 
 /// Reads the files that a start reads, except the data, which a running node has locked. Changes nothing.
 ///
-/// Returns warnings: about settings without an effect, and about this host, which may not be that of the node.
+/// Returns warnings about settings without an effect. Problems that depend on this host are only warnings too, because
+/// the node may run on a different one.
 ///
 /// # Errors
 /// The error with which the start would fail.
 pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, StartError> {
     let data_dir = &config.node.data_dir;
     if let Some(file) = data_dir.ancestors().find(|path| path.exists() && !path.is_dir()) {
-        let (data_dir, file) = (data_dir.display(), file.display());
-        let reason = format!("data directory {data_dir}: {file} is not a directory");
+        let reason =
+            format!("data directory {}: {} is not a directory", data_dir.display(), file.display());
         return Err(StartError::DataDir { reason });
     }
     let forms_cluster = !config.has_data() && config.cluster.join.is_none();
@@ -30,7 +34,9 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
         genesis(config, &engine).check()?;
     }
     if let Some(directory) = &config.security.identity {
-        let node = config.node_id().or_else(|| forms_cluster.then_some(1));
+        // A node that has data reads its id from there, so the id may be unknown here. A new node is node 1 by default.
+        let default_id = if forms_cluster { Some(1) } else { None };
+        let node = config.node_id().or(default_id);
         identity::check(directory, node, config.node.seat, driver.wall_us())?;
     }
     check_user_keys(config)?;
@@ -49,51 +55,47 @@ pub(super) fn check_user_keys(config: &Config) -> Result<(), IdentityError> {
 
 /// Returns a warning for each setting that has no effect.
 pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
-    let (listen, has_identity) = (&config.listen, config.security.identity.is_some());
-    let settings = [
-        (
-            config.security.plain_clients && !has_identity,
-            "security.plain-clients has no effect without security.identity",
-        ),
-        (
-            config.security.file_only && !has_identity,
-            "security.file-only has no effect without security.identity",
-        ),
-        (
-            config.node.seat.is_some_and(|seat| seat > 1)
-                && config.cluster.peers == Cluster::default().peers,
+    let Config { node, listen, security, cluster, http, users, .. } = config;
+    let mut warnings = Vec::new();
+    let mut warn = |text: &str| warnings.push(text.to_owned());
+
+    let has_identity = security.identity.is_some();
+    if security.plain_clients && !has_identity {
+        warn("security.plain-clients has no effect without security.identity");
+    }
+    if security.file_only && !has_identity {
+        warn("security.file-only has no effect without security.identity");
+    }
+    let has_peers = cluster.peers != Cluster::default().peers;
+    if node.seat.is_some_and(|seat| seat > 1) && !has_peers {
+        warn(
             "node.seat has no effect without [cluster.peers]: after a lost disk, the node would not find its cluster",
-        ),
-        (
-            listen.insecure && has_identity,
-            "listen.insecure has no effect with security.identity; see security.plain-clients",
-        ),
-        (
-            !config.http.origins.is_empty() && listen.http.is_none(),
-            "http.origins has no effect without listen.http",
-        ),
-        (
-            config.http.visitors && listen.http.is_none(),
-            "http.visitors has no effect without listen.http",
-        ),
-        (
-            !config.http.visitors
-                && config.http.visitor_streams_max != Http::default().visitor_streams_max,
-            "http.visitor-streams-max has no effect without http.visitors",
-        ),
-        (
-            config.users.issuer.is_some() && listen.http.is_none(),
-            "users.issuer has no effect without listen.http",
-        ),
-        (
-            config.users.issuer.is_none()
-                && !config.users.accepts_test_users
-                && config.users != Users::default(),
-            "the table users has no effect without users.issuer",
-        ),
-    ];
-    let found = settings.into_iter().filter(|(is_found, _)| *is_found);
-    found.map(|(_, text)| text.to_owned()).chain(impossible_origins(config)).collect()
+        );
+    }
+    if listen.insecure && has_identity {
+        warn("listen.insecure has no effect with security.identity; see security.plain-clients");
+    }
+
+    let serves_http = listen.http.is_some();
+    if !http.origins.is_empty() && !serves_http {
+        warn("http.origins has no effect without listen.http");
+    }
+    if http.visitors && !serves_http {
+        warn("http.visitors has no effect without listen.http");
+    }
+    if http.visitor_streams_max != Http::default().visitor_streams_max && !http.visitors {
+        warn("http.visitor-streams-max has no effect without http.visitors");
+    }
+    if users.issuer.is_some() && !serves_http {
+        warn("users.issuer has no effect without listen.http");
+    }
+    let accepts_users = users.issuer.is_some() || users.accepts_test_users;
+    if *users != Users::default() && !accepts_users {
+        warn("the table users has no effect without users.issuer");
+    }
+
+    warnings.extend(impossible_origins(config));
+    warnings
 }
 
 /// Describes each entry of `http.origins` that can never match. `quorate config check` fails for these. A start only
@@ -108,19 +110,32 @@ pub fn impossible_origins(config: &Config) -> Vec<String> {
     config.http.origins.iter().filter(|origin| !is_origin(origin)).map(describe).collect()
 }
 
-/// Returns true if a browser can send this text in the header `Origin`.
+/// Returns true if a browser can send this string in the header `Origin`.
 fn is_origin(text: &str) -> bool {
-    let Some((scheme, server)) = text.split_once("://") else { return text == "null" };
-    let port = server.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
-    let is_foreign =
-        |c: char| !c.is_ascii_graphic() || c.is_ascii_uppercase() || "/*?#@,".contains(c);
-    [scheme, server].iter().all(|part| !part.is_empty() && !part.contains(is_foreign))
-        && port.is_none_or(|port| port.parse::<u16>().is_ok())
-        && !matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")))
+    let Some((scheme, host_and_port)) = text.split_once("://") else { return text == "null" };
+    let is_forbidden = |character: char| {
+        !character.is_ascii_graphic()
+            || character.is_ascii_uppercase()
+            || "/*?#@,".contains(character)
+    };
+    let is_valid = |part: &str| !part.is_empty() && !part.contains(is_forbidden);
+    if !is_valid(scheme) || !is_valid(host_and_port) {
+        return false;
+    }
+    match host_and_port.rsplit_once(':') {
+        // In an IPv6 address such as `[::1]`, the last colon does not start a port.
+        Some((_, port)) if !port.ends_with(']') => {
+            // Browsers leave out the default port.
+            let is_default = matches!((scheme, port), ("http", "80") | ("https", "443"));
+            port.parse::<u16>().is_ok() && !is_default
+        }
+        _ => true,
+    }
 }
 
 fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
-    let (listen, mut warnings) = (&config.listen, ineffective_settings(config));
+    let listen = &config.listen;
+    let mut warnings = ineffective_settings(config);
     if forms_cluster && !config.cluster.form && config.node.seat.is_none() {
         let text = "on this host, the node waits for `quorate cluster form`: it has no data and no \
                     cluster.join, and cluster.form is false";
@@ -135,9 +150,8 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
         ("listen.leader-proxy", listen.leader_proxy.map(|address| address.0)),
     ];
     for (key, address) in addresses {
-        // The node may be running, so this does not try its ports.
         if let Some(ip) = address.map(|address| address.ip())
-            && UdpSocket::bind((ip, 0)).is_err_and(|e| e.kind() == ErrorKind::AddrNotAvailable)
+            && is_foreign(ip)
         {
             warnings.push(format!(
                 "the node cannot start on this host: {key} has the foreign address {ip}"
@@ -145,6 +159,11 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Returns true if this host does not have the address. Binds any free port, because the node may be using its own.
+fn is_foreign(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 #[cfg(test)]

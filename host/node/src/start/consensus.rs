@@ -16,7 +16,7 @@ use quorate_storage::skips::Skips;
 use super::error::StartError;
 use super::log_replay::replay;
 use super::{join, seat, stale_data_check};
-use crate::context::NodeContext;
+use crate::context::{NO_CLUSTER, NodeContext};
 use crate::data_dir;
 use crate::modules::{Loader, ModuleObserver};
 use crate::settings::{Environment, Settings};
@@ -50,7 +50,9 @@ pub(crate) async fn open_files(
     let skips = Skips::open(&**disk)?;
     data_dir::check_markers(&**disk)?;
     data_dir::check_lost_entries(&**disk)?;
-    let admitted = seat::admitted(&**disk)?.filter(|identity| identity.node == settings.node);
+
+    // A node that gets a new identity may have files from the time when it only waited for a cluster.
+    let admitted = seat::read_admission(&**disk)?.filter(|identity| identity.node == settings.node);
     if admitted.is_some() || settings.join.is_some() {
         data_dir::remove_unused(driver, disk).await?;
     }
@@ -58,9 +60,8 @@ pub(crate) async fn open_files(
     let expected = match (&settings.join, admitted) {
         (Some(token), _) if is_new => {
             let member = settings.member.clone();
-            ExpectedIdentity::Identity(
-                join::join(driver, &**disk, &**transport, token, member).await?,
-            )
+            let identity = join::join(driver, &**disk, &**transport, token, member).await?;
+            ExpectedIdentity::Identity(identity)
         }
         (None, Some(identity)) if is_new => ExpectedIdentity::Identity(identity),
         _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
@@ -70,9 +71,10 @@ pub(crate) async fn open_files(
     join::forget_incarnation(&**disk)?;
     seat::forget_admission(&**disk)?;
     // A node in a seat needs the first module only if it turns out to be a founder.
-    if log.identity().cluster == [0; 16] && settings.seat.is_none() {
+    if log.identity().cluster == NO_CLUSTER && settings.seat.is_none() {
         genesis.check()?;
     }
+
     apply_status.restart_from(&state).map_err(StartError::Replay)?;
     let loader = Loader::new(driver.clone(), state.clone(), Arc::clone(modules));
     let applier = Applier {
@@ -102,7 +104,8 @@ pub(crate) async fn start_consensus(
 ) -> Result<(NodeContext, StartedRaft), StartError> {
     let Environment { driver, disk, transport, modules, metrics, apply_status, .. } = environment;
     let OpenFiles { log, reserve, applier, .. } = files;
-    let (state, skips) = (applier.state.clone(), applier.skips.clone());
+    let state = applier.state.clone();
+    let skips = applier.skips.clone();
     let identity = log.identity();
     let name = NodeName { node: settings.node, incarnation: identity.incarnation };
     let local_node = LocalNode::new(name, identity.cluster);

@@ -99,11 +99,17 @@ impl Listeners<'_> {
                 Some(identity) => identity.http_clients(config.security.plain_clients),
                 None => Arc::new(|_| Ok(None)),
             },
-            clients_changed: identity
-                .map_or_else(|| watch::channel(()).1, |identity| identity.changes(driver)),
+            clients_changed: match identity {
+                Some(identity) => identity.changes(driver),
+                // Without an identity, there is no list of clients that could change.
+                None => watch::channel(()).1,
+            },
             users: UserOptions { accepts_visitors: config.http.visitors, ..config.users.options() },
-            // Programs on this host, such as a proxy, need no encryption.
-            tls: identity.filter(|_| !address.ip().is_loopback()).map(|it| it.tls.clone()),
+            tls: match identity {
+                // Programs on this host, such as a proxy, need no encryption.
+                Some(identity) if !address.ip().is_loopback() => Some(identity.tls.clone()),
+                _ => None,
+            },
             limits,
             live_queries_max: config.http.live_queries_max as usize,
             metrics: Arc::clone(metrics),

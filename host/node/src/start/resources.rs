@@ -58,12 +58,13 @@ impl NodeResources {
         };
         let BuildInfo { version, commit, .. } = BuildInfo::current();
         tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
-        let identity = match &config.security.identity {
-            Some(directory) => Some(NodeIdentity::start(directory, node, seat, driver).await?),
-            None => None,
-        };
-        let identity =
-            identity.map(|it| if config.security.file_only { it.with_file_only() } else { it });
+        let mut identity = None;
+        if let Some(directory) = &config.security.identity {
+            identity = Some(NodeIdentity::start(directory, node, seat, driver).await?);
+        }
+        if config.security.file_only {
+            identity = identity.map(NodeIdentity::with_file_only);
+        }
         let code = disk.path().join("code");
         let cache = FileCache::open(&code).map_err(|error| StartError::DataDir {
             reason: format!("{}: {error}", code.display()),

@@ -1,7 +1,10 @@
-//! Carries the id that a leader has given to a node in a seat over to the node's next start.
+//! Finds the id with which a node in a seat starts.
 //!
-//! A node without data first runs under the number of its seat, because it may be a founder. It belongs to no
-//! cluster then, so its files have no votes and no entries.
+//! A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory. A node without
+//! data first runs with the number of its seat as its id, because it may be a founder. If it finds a cluster instead,
+//! the leader *admits* it with a new id. The node saves this identity in a file, and starts again.
+//!
+//! Nothing is lost by that restart: the node has not belonged to a cluster yet, so its files have no votes or entries.
 
 use std::io;
 
@@ -11,8 +14,10 @@ use quorate_storage::disk::Disk;
 use quorate_storage::{Identity, log, marker_file};
 
 use super::error::StartError;
+use crate::context::NO_CLUSTER;
 
-/// File with the identity that the leader has admitted, until the log has it.
+/// Holds the admitted identity until the log has it. The content is `NODE CLUSTER INCARNATION`, the last two in
+/// hexadecimal.
 const ADMITTED_FILE: &str = "admitted";
 
 /// Returns the id with which the node of a seat starts in this data directory.
@@ -20,9 +25,16 @@ const ADMITTED_FILE: &str = "admitted";
 /// # Errors
 /// [`StartError::OtherSeat`], or if the files cannot be read.
 pub fn id_in_seat(disk: &dyn Disk, seat: u64) -> Result<NodeId, StartError> {
-    let member = log::identity(disk)?.filter(|identity| identity.cluster != [0; 16]);
-    let node = member.or(admitted(disk)?).map_or(seat, |identity| identity.node);
-    if seat_of(node) == seat { Ok(node) } else { Err(StartError::OtherSeat { node, seat }) }
+    let in_log = log::identity(disk)?.filter(|identity| identity.cluster != NO_CLUSTER);
+    let admitted = read_admission(disk)?;
+    let node = match in_log.or(admitted) {
+        Some(identity) => identity.node,
+        None => seat,
+    };
+    if seat_of(node) != seat {
+        return Err(StartError::OtherSeat { node, seat });
+    }
+    Ok(node)
 }
 
 pub(crate) fn save_admission(disk: &dyn Disk, identity: Identity) -> io::Result<()> {
@@ -31,23 +43,31 @@ pub(crate) fn save_admission(disk: &dyn Disk, identity: Identity) -> io::Result<
     marker_file::write(disk, ADMITTED_FILE, &text)
 }
 
-pub(super) fn admitted(disk: &dyn Disk) -> io::Result<Option<Identity>> {
-    let parse = |text: String| {
-        let [node, cluster, incarnation] = *text.split(' ').collect::<Vec<_>>() else {
-            return None;
-        };
-        let id = |text: &str| <[u8; 16]>::try_from(hex::decode(text).ok()?).ok();
-        Some(Identity {
-            node: node.parse().ok()?,
-            cluster: id(cluster)?,
-            incarnation: id(incarnation)?,
-        })
-    };
-    Ok(marker_file::read(disk, ADMITTED_FILE)?.and_then(parse))
+/// Returns `None` if the file is missing or invalid.
+pub(super) fn read_admission(disk: &dyn Disk) -> io::Result<Option<Identity>> {
+    let text = marker_file::read(disk, ADMITTED_FILE)?;
+    Ok(text.as_deref().and_then(parse_identity))
 }
 
-/// Leaves the identity only in the log. Call this when the log exists, and before the node takes part. A node
-/// that loses its log then cannot return under the id that has acknowledged this log.
+fn parse_identity(text: &str) -> Option<Identity> {
+    let words: Vec<&str> = text.split(' ').collect();
+    let [node, cluster, incarnation] = words[..] else {
+        return None;
+    };
+    Some(Identity {
+        node: node.parse().ok()?,
+        cluster: parse_random_id(cluster)?,
+        incarnation: parse_random_id(incarnation)?,
+    })
+}
+
+fn parse_random_id(text: &str) -> Option<[u8; 16]> {
+    hex::decode(text).ok()?.try_into().ok()
+}
+
+/// Removes the file, so that only the log has the identity. Call this once the log exists, and before the node takes
+/// part in Raft. If the node later loses its log, it then cannot return with the id under which it acknowledged
+/// entries.
 pub(crate) fn forget_admission(disk: &dyn Disk) -> io::Result<()> {
     if disk.exists(ADMITTED_FILE)? { disk.remove(ADMITTED_FILE) } else { Ok(()) }
 }

@@ -20,6 +20,7 @@ use quorate_storage::log::{EntryKind, LogStore};
 use quorate_storage::state::StateStore;
 
 use super::error::StartError;
+use crate::context::NO_CLUSTER;
 use crate::settings::Settings;
 
 /// Addresses of nodes, with the id that the node there should have. 0 stands for any id.
@@ -82,8 +83,11 @@ pub(crate) fn check(
             return Err(StartError::Removed);
         }
         if found.lacks(answer.held) {
-            let (peer, acknowledged) = (answer.name.node, answer.held);
-            return Err(StartError::OlderCopy { peer, acknowledged, found });
+            return Err(StartError::OlderCopy {
+                peer: answer.name.node,
+                acknowledged: answer.held,
+                found,
+            });
         }
     }
     Ok(())
@@ -102,7 +106,7 @@ pub(crate) async fn check_at_start(
     transport: &dyn Transport,
     settings: &Settings,
 ) -> Result<(), StartError> {
-    if local_node.cluster() == [0; 16] {
+    if local_node.cluster() == NO_CLUSTER {
         return Ok(());
     }
     let members = SavedMembership::of_state(state)?.members;
@@ -114,14 +118,16 @@ pub(crate) async fn check_at_start(
     check(local_node, log_end(log), &answers)?;
     let Some(node) = repaired_member(local_node, &members, &answers) else { return Ok(()) };
     // This node may be the repaired one. Then its log has a newer membership than its state.
-    let unapplied = log.read(state.applied().map_or(0, |last| last.index + 1)..u64::MAX).await?;
+    let first_unapplied = state.applied().map_or(0, |last| last.index + 1);
+    let unapplied = log.read(first_unapplied..u64::MAX).await?;
     if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
         return Ok(());
     }
     Err(StartError::Superseded { node })
 }
 
-/// Returns one of `members` that answers for another cluster. Only `quorate repair quorum` takes a data directory there.
+/// Returns one of `members` whose data directory now answers for another cluster. Only `quorate repair quorum` moves a
+/// data directory to another cluster.
 pub(crate) fn repaired_member(
     local_node: &LocalNode,
     members: &BTreeMap<NodeId, Member>,
@@ -130,9 +136,9 @@ pub(crate) fn repaired_member(
     let has_left = |answer: &&Introduction| {
         let NodeName { node, incarnation } = answer.name;
         let is_member = members.get(&node).is_some_and(|member| member.incarnation == incarnation);
-        is_member
-            && node != local_node.name().node
-            && ![[0; 16], local_node.cluster()].contains(&answer.cluster)
+        let is_in_other_cluster =
+            answer.cluster != NO_CLUSTER && answer.cluster != local_node.cluster();
+        is_member && node != local_node.name().node && is_in_other_cluster
     };
     answers.values().find(has_left).map(|answer| answer.name.node)
 }

@@ -1,4 +1,7 @@
-//! Follows the replicated list of clients. Polling also finds the list of an installed snapshot.
+//! Watches the list of clients in the replicated state, and publishes each new version.
+//!
+//! The task polls the state instead of watching applied entries. That way it also notices a list that arrives in a
+//! snapshot. It flushes each version to disk, so that a revocation survives a crash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,83 +12,92 @@ use quorate_core::state::Fault;
 use quorate_raft::membership::SavedMembership;
 use tokio::sync::watch;
 
-use crate::context::NodeContext;
+use crate::context::{NO_CLUSTER, NodeContext};
 
-const PAUSE: Duration = Duration::from_millis(500);
-/// Pause while the node has no data. Callers wait for it.
-const JOINING_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval while the node joins. It is short, because clients wait for the first list.
+const JOINING_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The list of clients, as this node follows it.
+/// The list of clients, as this node knows it.
 #[derive(Debug, Clone)]
 pub struct FollowedAccess {
     /// `None` while the node joins. Its data may then lack revocations that all other members have confirmed.
     pub list: watch::Receiver<Option<Arc<AccessList>>>,
-    durable: watch::Receiver<u64>,
+    flushed_version: watch::Receiver<u64>,
 }
 
 impl FollowedAccess {
-    /// Returns the task too.
+    /// Also returns the task that keeps the list up to date. The caller must run it.
     pub(crate) fn new(node: NodeContext) -> (Self, impl Future<Output = ()> + Send) {
-        let (list, durable) = (watch::Sender::new(None), watch::Sender::new(0));
-        let followed = Self { list: list.subscribe(), durable: durable.subscribe() };
+        let list = watch::Sender::new(None);
+        let flushed_version = watch::Sender::new(0);
+        let followed =
+            Self { list: list.subscribe(), flushed_version: flushed_version.subscribe() };
         let task = async move {
             tokio::select! {
                 biased;
-                Err(fault) = follow(&node, &list) => node.failure.set(fault),
-                () = flush_changes(&node, list.subscribe(), &durable) => {}
+                Err(fault) = publish_versions(&node, &list) => node.failure.set(fault),
+                () = flush_versions(&node, list.subscribe(), &flushed_version) => {}
             }
         };
         (followed, task)
     }
 
-    /// Returns the newest version that this node follows, and will still follow after a crash.
+    /// Returns the newest version that this node has, and will still have after a crash. `None` while the node joins.
     pub fn confirmed_version(&self) -> Option<u64> {
-        self.list.borrow().is_some().then(|| *self.durable.borrow())
+        let has_list = self.list.borrow().is_some();
+        if has_list { Some(*self.flushed_version.borrow()) } else { None }
     }
 }
 
-async fn follow(
+/// Returns only if the state cannot be read.
+async fn publish_versions(
     node: &NodeContext,
     list: &watch::Sender<Option<Arc<AccessList>>>,
 ) -> Result<(), Fault> {
     while is_joining(node)? {
-        node.driver.sleep(JOINING_PAUSE).await;
+        node.driver.sleep(JOINING_POLL_INTERVAL).await;
     }
-    let mut followed = None;
+    let mut published_version = None;
     loop {
-        if followed != Some(query::access_version(&*node.state.view())?) {
+        let stored_version = query::access_version(&*node.state.view())?;
+        if published_version != Some(stored_version) {
             let newest = query::access_list(&*node.state.view())?;
             if newest.version > 0 {
                 tracing::info!(version = newest.version, "following the list of clients");
             }
-            followed = Some(newest.version);
+            published_version = Some(newest.version);
             list.send_replace(Some(Arc::new(newest)));
         }
-        node.driver.sleep(PAUSE).await;
+        node.driver.sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns true if the node belongs to a cluster, but has not applied the entry that made it a member.
 fn is_joining(node: &NodeContext) -> Result<bool, Fault> {
-    if node.log.identity().cluster == [0; 16] {
+    if node.log.identity().cluster == NO_CLUSTER {
         return Ok(false);
     }
-    let saved = SavedMembership::of_state(&node.state);
-    Ok(!saved.map_err(|error| Fault::new(error.to_string()))?.members.contains_key(&node.id()))
+    let membership =
+        SavedMembership::of_state(&node.state).map_err(|error| Fault::new(error.to_string()))?;
+    Ok(!membership.members.contains_key(&node.id()))
 }
 
+/// Flushes the state after each change of the list.
+///
 /// The log does not always record that its last entries are committed. Without a flush, a node that restarts
 /// and finds no leader would admit a revoked key again.
-async fn flush_changes(
+async fn flush_versions(
     node: &NodeContext,
     mut list: watch::Receiver<Option<Arc<AccessList>>>,
-    durable: &watch::Sender<u64>,
+    flushed_version: &watch::Sender<u64>,
 ) {
     while list.changed().await.is_ok() {
+        // Version 0 is the empty list, before the first change.
         let version = list.borrow_and_update().as_ref().map_or(0, |list| list.version);
-        // A store that fails ends the node.
+        // A failed flush needs no handling here, because it stops the node.
         if version > 0 && node.state.flush_memtable().await.is_ok() {
-            durable.send_replace(version);
+            flushed_version.send_replace(version);
         }
     }
 }

@@ -1,7 +1,12 @@
-//! Keeps in touch with the other members, whoever leads.
+//! Calls all other members about once a second, whoever leads.
 //!
-//! A node always tells the others its addresses, because its own copy of the membership may be old. Their
-//! answers show if it was removed, if it has a twin, and if another cluster uses the addresses of this one.
+//! The node always tells them its addresses, because its own copy of the membership may be outdated. Their answers
+//! show:
+//!
+//! - which members this node can reach, for its health;
+//! - whether it was removed, or runs on an outdated copy of its data;
+//! - whether it has a *twin*, another process with a copy of its data directory;
+//! - whether another cluster uses the addresses of this one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +19,7 @@ use quorate_raft::network::peer_client::announce;
 use quorate_raft::seat::seat_of;
 use quorate_raft::types::{Member, NodeId};
 
-use crate::context::NodeContext;
+use crate::context::{NO_CLUSTER, NodeContext};
 use crate::start::error::StartError;
 use crate::start::stale_data_check::{self, Addresses, Answers};
 
@@ -38,7 +43,7 @@ impl Contact {
 
     pub(crate) async fn run(mut self) {
         loop {
-            if self.node.local_node.cluster() == [0; 16] {
+            if !self.node.has_cluster() {
                 self.node.driver.sleep(PAUSE).await;
             } else if let Err(error) = self.round().await {
                 return self.node.failure.set(Fault::for_operator(error.to_string()));
@@ -46,70 +51,101 @@ impl Contact {
         }
     }
 
+    /// # Errors
+    /// If the answers show that this node must stop.
     async fn round(&mut self) -> Result<(), StartError> {
         let mut answers = self.ask_members().await;
-        let NodeContext { local_node, settings, driver, log, .. } = &self.node;
-        let (own, cluster) = (local_node.name(), local_node.cluster());
-        // This process may have several addresses.
-        answers.retain(|_, answer| answer.name != own || answer.client != settings.member.client);
-        let reached = answers.values().filter(|answer| answer.cluster == cluster);
-        let reached: BTreeSet<_> = reached.map(|answer| answer.name.node).collect();
+        // This process may have several addresses, so it may have answered itself.
+        let own_name = self.node.local_node.name();
+        let own_client_address = &self.node.settings.member.client;
+        answers.retain(|_, answer| answer.name != own_name || answer.client != *own_client_address);
+
+        let reached = self.members_among(&answers);
         self.met.extend(&reached);
         *self.node.health_signs.reached.lock() = reached;
-        // The check at the start misses a member that starts at the same time, or later. A repair beside nodes that
-        // have run all the time may be a mistake, so it only counts as a sighting.
+        self.check_not_superseded(&answers)?;
+        self.announce(&answers).await;
+        self.record_other_clusters(&answers);
+
+        // The log may take a moment to show a snapshot that this node has acknowledged.
+        self.node.driver.sleep(PAUSE).await;
+        let log_end = stale_data_check::log_end(&self.node.log);
+        stale_data_check::check(&self.node.local_node, log_end, &answers)
+    }
+
+    /// Returns the nodes that have answered for this cluster.
+    fn members_among(&self, answers: &Answers) -> BTreeSet<NodeId> {
+        let cluster = self.node.local_node.cluster();
+        let of_this_cluster = answers.values().filter(|answer| answer.cluster == cluster);
+        of_this_cluster.map(|answer| answer.name.node).collect()
+    }
+
+    /// Fails if `quorate repair quorum` has made a member the first node of a new cluster. The same check runs when
+    /// this node starts, but misses a member that starts at the same time, or later.
+    ///
+    /// A member that this node has already met does not count. That repair happened next to a running node, so it may
+    /// be a mistake. It is only recorded as a sighting of another cluster.
+    fn check_not_superseded(&self, answers: &Answers) -> Result<(), StartError> {
         let mut unmet = self.node.consensus.members();
         unmet.retain(|node, _| !self.met.contains(node));
-        if let Some(node) = stale_data_check::repaired_member(local_node, &unmet, &answers) {
-            return Err(StartError::Superseded { node });
+        match stale_data_check::repaired_member(&self.node.local_node, &unmet, answers) {
+            Some(node) => Err(StartError::Superseded { node }),
+            None => Ok(()),
         }
-        self.announce(&answers).await;
-        let members = self.node.consensus.members().into_iter().map(|(id, it)| (it.raft, id));
+    }
+
+    /// Records each address of a member or an empty seat at which a node of another cluster has answered.
+    fn record_other_clusters(&self, answers: &Answers) {
+        let NodeContext { consensus, local_node, other_cluster, driver, .. } = &self.node;
+        let members = consensus.members().into_iter().map(|(id, member)| (member.raft, id));
         for (address, member) in members.chain(self.empty_seats()) {
-            if answers.get(&address).is_some_and(|it| ![[0; 16], cluster].contains(&it.cluster)) {
-                self.node.other_cluster.seen(Sighting::Answered { member, address }, driver.now());
+            let Some(answer) = answers.get(&address) else { continue };
+            if answer.cluster != NO_CLUSTER && answer.cluster != local_node.cluster() {
+                other_cluster.seen(Sighting::Answered { member, address }, driver.now());
             }
         }
-        // The log may take a moment to show a snapshot that this node has acknowledged.
-        driver.sleep(PAUSE).await;
-        stale_data_check::check(local_node, stale_data_check::log_end(log), &answers)
     }
 
     /// Returns the configured seats without a member. Another repair or restore may have started a cluster there.
     fn empty_seats(&self) -> Addresses {
         let NodeContext { settings, consensus, .. } = &self.node;
-        let members = consensus.members();
-        let is_empty = |seat: &NodeId| members.keys().all(|node| seat_of(*node) != *seat);
-        let seats =
-            settings.peers.iter().filter(|(seat, _)| settings.seat.is_some() && is_empty(seat));
-        seats.map(|(seat, address)| (address.clone(), *seat)).collect()
+        if settings.seat.is_none() {
+            return Addresses::new();
+        }
+        let occupied: BTreeSet<u64> = consensus.members().into_keys().map(seat_of).collect();
+        let empty = settings.peers.iter().filter(|(seat, _)| !occupied.contains(*seat));
+        empty.map(|(seat, address)| (address.clone(), *seat)).collect()
     }
 
-    /// Asks all members and empty seats. Also tries the other addresses in the configuration, unless all members answer.
+    /// Asks at the addresses of all members and empty seats, and at the former addresses of this node. Unless all
+    /// members answer, also tries the remaining addresses in the configuration, to which they may have moved.
     async fn ask_members(&mut self) -> Answers {
-        let NodeContext { local_node, settings, consensus, .. } = &self.node;
-        let mut members = consensus.members();
-        if let Some(known) = members.remove(&self.node.id()).filter(|it| !it.raft.is_empty()) {
-            self.former_addresses.insert(known.raft, self.node.id());
+        let NodeContext { settings, consensus, .. } = &self.node;
+        let mut other_members = consensus.members();
+        if let Some(own) = other_members.remove(&self.node.id())
+            && !own.raft.is_empty()
+        {
+            self.former_addresses.insert(own.raft, self.node.id());
         }
+
         let mut addresses = self.empty_seats();
         addresses.extend(self.former_addresses.clone());
-        for (node, member) in &members {
-            let newest = self.announced.newest(*node, member);
-            addresses.extend([(newest.raft, *node), (member.raft.clone(), *node)]);
+        for (node, member) in &other_members {
+            let announced = self.announced.newest(*node, member);
+            addresses.insert(announced.raft, *node);
+            addresses.insert(member.raft.clone(), *node);
         }
         addresses.remove(&settings.member.raft);
-        let mut others = stale_data_check::configured_addresses(settings);
-        others.retain(|address, _| !addresses.contains_key(address));
-        others.remove(&settings.member.raft);
+        let mut fallback_addresses = stale_data_check::configured_addresses(settings);
+        fallback_addresses.retain(|address, _| !addresses.contains_key(address));
+        fallback_addresses.remove(&settings.member.raft);
+
         let mut answers = self.ask(addresses).await;
-        let has_answered = |node| {
-            let mut answers = answers.values();
-            answers.any(|answer| answer.cluster == local_node.cluster() && answer.name.node == node)
-        };
+        let reached = self.members_among(&answers);
+        let have_all_answered = other_members.keys().all(|node| reached.contains(node));
         // A node that has just joined knows no members.
-        if !members.keys().copied().all(has_answered) || consensus.members().is_empty() {
-            answers.extend(self.ask(others).await);
+        if !have_all_answered || consensus.members().is_empty() {
+            answers.extend(self.ask(fallback_addresses).await);
         }
         answers
     }

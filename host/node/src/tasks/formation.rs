@@ -1,13 +1,15 @@
-//! Forms a new cluster from the configured nodes.
+//! Brings a node without data into a cluster, usually by forming a new one from the configured peers.
 //!
-//! Each node asks the others, until all of them have answered and none belongs to a cluster. Then
-//! the node with the lowest id initialises Raft with all of them as members.
+//! The peers are the *founders*. Each one asks the others, until all have answered, all have the same configuration,
+//! and none belongs to a cluster. Then the *first* founder, the one with the lowest id, initialises Raft with all of
+//! them as members. The others join when the new leader calls them.
 //!
-//! A node that is alone in its configuration has nobody to ask. Its cluster may have grown since, and the
-//! node may have lost its data. So it first listens for calls of such a cluster, and stops at any later one.
+//! A node without data may also be a member that has lost its disk, and that must not form a second cluster. So:
 //!
-//! With `cluster.form = false`, the nodes ask only for `quorate cluster form`. A node in a seat first looks for a
-//! cluster that exists.
+//! - A node in a seat first looks for an existing cluster, and asks it for its seat (`seat`).
+//! - With `cluster.form = false`, a node forms a cluster only when an operator runs `quorate cluster form`.
+//! - A node that is alone in its configuration has nobody to ask, although its cluster may have grown. So it first
+//!   listens for calls from such a cluster. If one arrives, even after it has formed its own, the node stops.
 
 mod seat;
 
@@ -27,14 +29,14 @@ use quorate_storage::marker_file;
 use tokio::sync::watch;
 
 use self::seat::Search;
-use crate::context::NodeContext;
+use crate::context::{NO_CLUSTER, NodeContext};
 use crate::data_dir::{SECOND_CLUSTER, SECOND_CLUSTER_FILE};
 
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Time beyond the election timeout for which a single node listens before it forms a cluster.
 const LISTENING_MARGIN: Duration = Duration::from_millis(500);
-/// The log says once in so many rounds why there is no cluster.
+/// The reason why there is no cluster is logged once in this many rounds.
 const ROUNDS_PER_LOG_LINE: u32 = 25;
 /// Pause of a node that waits for its seat, or for an operator.
 const WAITING_PAUSE: Duration = Duration::from_secs(1);
@@ -49,16 +51,19 @@ pub struct Formation {
     genesis: Arc<Genesis>,
     /// Hash of this node's table `[genesis]`. It must be the same on all nodes.
     pub(crate) genesis_hash: [u8; 32],
-    /// Members that are not among the peers have called by this time. A command, or a node without peers, forms no
-    /// cluster earlier.
+    /// If a cluster has a member at the address of this node, it has called by this time. Until then, neither the
+    /// command nor a node without peers forms a cluster.
     listens_until: Instant,
+    /// Set when a leader has given this node a new id for its seat.
     is_admitted: Arc<watch::Sender<bool>>,
 }
 
 /// The reason why a node tries to form a cluster.
 #[derive(Debug, Clone, Copy)]
 enum Cause {
+    /// `cluster.form` is true.
     Configuration,
+    /// An operator runs `quorate cluster form`.
     Command,
 }
 
@@ -96,28 +101,36 @@ impl Formation {
     }
 
     pub(crate) async fn run(self) {
-        let NodeContext { settings, driver, local_node, other_cluster, .. } = &self.node;
-        if !self.is_alone() || local_node.cluster() != [0; 16] {
-            return self.form().await;
+        if self.is_alone() && !self.node.has_cluster() {
+            self.form_alone().await;
+        } else {
+            self.form().await;
         }
-        self.explain((!settings.may_form).then(|| AWAITS_COMMAND.to_owned()));
-        // Once others have joined, this cluster is no accident.
+    }
+
+    /// Forms a cluster of one node, and stops the node if another cluster turns out to have a member at its address.
+    async fn form_alone(&self) {
+        let NodeContext { settings, driver, other_cluster, .. } = &self.node;
+        if !settings.may_form {
+            self.show_obstacle(Some(AWAITS_COMMAND.to_owned()));
+        }
+        // Once others have joined, this cluster is clearly intended.
         while self.node.consensus.members().len() <= 1 {
-            let has_formed = local_node.cluster() != [0; 16];
             if other_cluster.ever().is_some() {
-                return self.give_up(has_formed).await;
+                return self.stop_for_other_cluster().await;
             }
-            // A command may have been interrupted after it saved the id of the cluster.
-            if has_formed || settings.may_form && driver.now() >= self.listens_until {
+            let may_form_now = settings.may_form && driver.now() >= self.listens_until;
+            // `quorate cluster form` may have been interrupted after it saved the id of the cluster.
+            if may_form_now || self.node.has_cluster() {
                 self.form().await;
             }
             driver.sleep(ROUND_PAUSE).await;
         }
     }
 
-    /// Stops this node, because another cluster has a member at its address.
-    async fn give_up(&self, has_formed: bool) {
-        if has_formed {
+    /// Stops this node. If it has formed a second cluster already, also keeps it from starting again.
+    async fn stop_for_other_cluster(&self) {
+        if self.node.has_cluster() {
             let disk = Arc::clone(&self.node.disk);
             let mark = move || marker_file::write(&*disk, SECOND_CLUSTER_FILE, "");
             if let Err(error) = self.node.driver.blocking(mark).await {
@@ -127,15 +140,15 @@ impl Formation {
         self.node.failure.set(Fault::for_operator(SECOND_CLUSTER));
     }
 
-    /// Returns when this node belongs to a cluster, or has got another id.
+    /// Returns when this node belongs to a cluster, or has got a new id for its seat.
     async fn form(&self) {
-        let NodeContext { settings, local_node, driver, .. } = &self.node;
+        let NodeContext { settings, driver, .. } = &self.node;
         let mut rounds = 0;
-        let mut last = None;
+        let mut last_obstacle = None;
         while !self.is_formed().await {
-            let has_cluster = local_node.cluster() != [0; 16];
-            let mut errors = Vec::new();
-            if let Some(seat) = settings.seat.filter(|_| !has_cluster) {
+            let has_cluster = self.node.has_cluster();
+            let mut reasons = Vec::new();
+            if !has_cluster && let Some(seat) = settings.seat {
                 match seat::search(&self.node, seat).await {
                     Search::Admitted => {
                         self.is_admitted.send_replace(true);
@@ -145,37 +158,38 @@ impl Formation {
                         self.wait(format!("it waits for seat {seat}: {reason}")).await;
                         continue;
                     }
-                    Search::NoCluster(found) => errors = found,
+                    Search::NoCluster { errors } => reasons = errors,
                 }
             }
-            if !settings.may_form && !has_cluster {
-                errors.push(AWAITS_COMMAND.to_owned());
-                self.wait(errors.join("; ")).await;
+            if !has_cluster && !settings.may_form {
+                reasons.push(AWAITS_COMMAND.to_owned());
+                self.wait(reasons.join("; ")).await;
                 continue;
             }
-            let Err(obstacle) = self.round(Cause::Configuration).await else {
+
+            let Err(obstacle) = self.try_to_form(Cause::Configuration).await else {
                 break;
             };
             rounds += 1;
-            let is_new =
-                matches!(obstacle, Obstacle::Configuration(_)) && last.as_ref() != Some(&obstacle);
-            if is_new || rounds % ROUNDS_PER_LOG_LINE == 0 {
+            let is_new_mistake = matches!(obstacle, Obstacle::Configuration(_))
+                && last_obstacle.as_ref() != Some(&obstacle);
+            if is_new_mistake || rounds % ROUNDS_PER_LOG_LINE == 0 {
                 tracing::warn!("the cluster is not formed yet: {obstacle}");
             }
-            last = Some(obstacle);
-            self.explain(None);
+            last_obstacle = Some(obstacle);
+            self.show_obstacle(None);
             driver.sleep(ROUND_PAUSE).await;
         }
-        self.explain(None);
+        self.show_obstacle(None);
     }
 
-    /// Shows a reason in the health of this node, and so in its log and status.
-    fn explain(&self, reason: Option<String>) {
+    /// Shows the reason why there is no cluster in the health of this node, and so in its log and status.
+    fn show_obstacle(&self, reason: Option<String>) {
         *self.node.health_signs.obstacle.lock() = reason;
     }
 
     async fn wait(&self, reason: String) {
-        self.explain(Some(reason));
+        self.show_obstacle(Some(reason));
         self.node.driver.sleep(WAITING_PAUSE).await;
     }
 
@@ -186,36 +200,40 @@ impl Formation {
         let _ = self.is_admitted.subscribe().wait_for(|is_admitted| *is_admitted).await;
     }
 
-    /// Makes one attempt to form the cluster, for `quorate cluster form`. No permission outlasts it. Returns
-    /// false if this node belongs to a cluster already.
+    /// Makes one attempt to form the cluster, for `quorate cluster form`. If it fails, no node tries again by itself.
+    /// Returns false if this node belongs to a cluster already.
     ///
     /// # Errors
     /// The reason why there is no cluster.
     pub async fn command(&self) -> Result<bool, Obstacle> {
         let NodeContext { settings, local_node, transport, driver, .. } = &self.node;
-        if local_node.cluster() != [0; 16] {
+        if self.node.has_cluster() {
             return Ok(false);
         }
-        let Some((first, address)) = settings.peers.first_key_value().filter(|_| !self.is_first())
-        else {
-            return self.obey().await.map(|()| true);
+        let (first, address) = match settings.peers.first_key_value() {
+            Some(first_founder) if !self.is_first() => first_founder,
+            _ => {
+                self.form_on_command().await?;
+                return Ok(true);
+            }
         };
-        self.founders(Cause::Command).await?;
+        // Only the first founder can form the cluster. This node checks the founders too, to report a precise obstacle.
+        self.ask_founders(Cause::Command).await?;
         let formed = ask_to_form(local_node, &**transport, *first, address).await;
         formed.map_err(|error| Obstacle::Unconfirmed(format!("node {first}: {error}")))?;
         // A repeated command must find this node in the cluster.
         let deadline = driver.now() + settings.timing.election_max;
-        while local_node.cluster() == [0; 16] && driver.now() < deadline {
+        while !self.node.has_cluster() && driver.now() < deadline {
             driver.sleep(ROUND_PAUSE / 10).await;
         }
         Ok(true)
     }
 
-    /// Does the part of the node with the lowest id in [`Formation::command`].
-    pub(crate) async fn obey(&self) -> Result<(), Obstacle> {
+    /// The part of [`Formation::command`] that runs on the first founder.
+    pub(crate) async fn form_on_command(&self) -> Result<(), Obstacle> {
         let driver = &self.node.driver;
         driver.sleep(self.listens_until.saturating_duration_since(driver.now())).await;
-        if self.is_formed().await { Ok(()) } else { self.round(Cause::Command).await }
+        if self.is_formed().await { Ok(()) } else { self.try_to_form(Cause::Command).await }
     }
 
     /// Returns true if this node has nobody to ask.
@@ -227,8 +245,7 @@ impl Formation {
     /// Returns true if this node belongs to a cluster. The first node may have stopped after it had
     /// saved the id of the cluster, and before it initialised Raft. Then it must do that now.
     async fn is_formed(&self) -> bool {
-        let has_joined = self.node.local_node.cluster() != [0; 16];
-        has_joined && (!self.is_first() || self.node.consensus.is_initialized().await)
+        self.node.has_cluster() && (!self.is_first() || self.node.consensus.is_initialized().await)
     }
 
     /// Returns true if this node has the lowest id.
@@ -239,11 +256,11 @@ impl Formation {
 
     /// Returns true if `cluster` is the id of a cluster that another node has formed.
     fn is_other_cluster(&self, cluster: [u8; 16]) -> bool {
-        cluster != [0; 16] && cluster != self.node.local_node.name().incarnation
+        cluster != NO_CLUSTER && cluster != self.node.local_node.name().incarnation
     }
 
-    /// Asks all nodes once. Returns them if they agree, and none belongs to a cluster.
-    async fn founders(&self, cause: Cause) -> Result<BTreeMap<NodeId, Member>, Obstacle> {
+    /// Asks all founders once. Returns them if their configurations agree, and none belongs to a cluster.
+    async fn ask_founders(&self, cause: Cause) -> Result<BTreeMap<NodeId, Member>, Obstacle> {
         let NodeContext { settings, local_node, transport, other_cluster, driver, .. } = &self.node;
         let incarnation = local_node.name().incarnation;
         if self.is_other_cluster(local_node.cluster()) {
@@ -271,9 +288,10 @@ impl Formation {
                 let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);
                 return Err(Obstacle::Cluster(reason));
             }
-            let member = self.check(*peer, address, answer);
+            let member = self.check_founder(*peer, address, answer);
             members.insert(*peer, member.map_err(Obstacle::Configuration)?);
         }
+        // A call from another cluster rules out forming one for good, unless an operator asks for it later.
         let sighting = match cause {
             Cause::Configuration => other_cluster.ever(),
             Cause::Command => other_cluster.recent(driver.now()),
@@ -286,8 +304,8 @@ impl Formation {
     }
 
     /// Forms the cluster if all nodes agree, and this node is the first one.
-    async fn round(&self, cause: Cause) -> Result<(), Obstacle> {
-        let members = self.founders(cause).await?;
+    async fn try_to_form(&self, cause: Cause) -> Result<(), Obstacle> {
+        let members = self.ask_founders(cause).await?;
         let local_node = &self.node.local_node;
         let incarnation = local_node.name().incarnation;
         if !self.is_first() {
@@ -308,7 +326,12 @@ impl Formation {
     }
 
     /// Checks that a peer would form the same cluster, and returns it as a member.
-    fn check(&self, peer: u64, address: &str, answer: Introduction) -> Result<Member, String> {
+    fn check_founder(
+        &self,
+        peer: u64,
+        address: &str,
+        answer: Introduction,
+    ) -> Result<Member, String> {
         if answer.name.node != peer {
             return Err(format!("{address} is node {}, not node {peer}", answer.name.node));
         }
@@ -342,15 +365,17 @@ fn check_peers(
     };
     if !own.keys().eq(other.keys()) {
         return Err(format!(
-            "cluster.peers has other nodes on node {peer} ({}) than here ({})",
+            "cluster.peers lists different nodes on node {peer} ({}) and here ({})",
             ids(other),
             ids(own)
         ));
     }
-    let numeric = |address: &String| address.parse::<SocketAddr>().ok().filter(|a| a.port() != 0);
+    let numeric =
+        |address: &String| address.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
     for ((node, here), there) in own.iter().zip(other.values()) {
-        if let (Some(a), Some(b)) = (numeric(here), numeric(there))
-            && a != b
+        if let Some(numeric_here) = numeric(here)
+            && let Some(numeric_there) = numeric(there)
+            && numeric_here != numeric_there
         {
             return Err(format!("cluster.peers.{node} is {there} on node {peer} and {here} here"));
         }
@@ -374,7 +399,7 @@ mod tests {
         let fewer = peers([(1, "a:1"), (2, "b:1")]);
         assert_eq!(
             check_peers(&own, 2, &fewer).unwrap_err(),
-            "cluster.peers has other nodes on node 2 (1, 2) than here (1, 2, 3)"
+            "cluster.peers lists different nodes on node 2 (1, 2) and here (1, 2, 3)"
         );
         let others = peers([(1, "a:1"), (2, "b:1"), (4, "c:1")]);
         assert!(check_peers(&own, 2, &others).is_err());

@@ -53,7 +53,7 @@ impl Gauges {
         if let Ok(meta) = query::meta(&*view) {
             metrics.sessions_active.set(gauge(Some(meta.sessions)));
             let is_at_limit =
-                query::limits(&*view).is_ok_and(|it| meta.sessions >= it.sessions_max);
+                query::limits(&*view).is_ok_and(|limits| meta.sessions >= limits.sessions_max);
             node.health_signs.has_sessions_max.store(is_at_limit, Ordering::Relaxed);
         }
         if let Ok(Some(active)) = query::active_module(&*view) {
@@ -67,16 +67,20 @@ impl Gauges {
     }
 }
 
+/// Counts the rows that the module must still convert or index after its activation.
 async fn measure_background_work(node: &NodeContext) {
     let view: Arc<dyn StateView> = node.state.view();
     let modules = Arc::clone(&node.modules);
     let count = move || -> Result<u64, Fault> {
-        let tables = background::timers(&*view)?.len() as u64;
-        // The maintenance must not wait until the module is compiled.
-        if tables == 0
-            || !query::active_module(&*view)?.is_some_and(|active| modules.is_loaded(active.hash))
-        {
-            return Ok(tables);
+        let busy_tables = background::timers(&*view)?.len() as u64;
+        if busy_tables == 0 {
+            return Ok(0);
+        }
+        // Only the module can count the rows, and this task must not wait until it is compiled. Until then, the number
+        // of tables shows that there is work left.
+        let active = query::active_module(&*view)?;
+        if !active.is_some_and(|active| modules.is_loaded(active.hash)) {
+            return Ok(busy_tables);
         }
         let activities = background::activities(&view, &*modules)?;
         Ok(activities.iter().flat_map(|table| &table.work).map(TableWork::rows_left).sum())

@@ -17,14 +17,15 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     if !is_unfit || !node.consensus.leadership().is_leader {
         return;
     }
-    let mut fit = node.consensus.voter_reports();
+    let mut fit_voters = node.consensus.voter_reports();
     let answering = node.consensus.status().answering;
-    fit.retain(|peer, report| report.has_room && !report.is_drained && answering.contains(peer));
+    fit_voters
+        .retain(|peer, report| report.has_room && !report.is_drained && answering.contains(peer));
     // A transfer without a majority would fail.
-    if fit.is_empty() || health::catch_up(node).await.is_err() {
+    if fit_voters.is_empty() || health::catch_up(node).await.is_err() {
         return;
     }
-    let ready = wait_for_successors(node, &fit.into_keys().collect()).await;
+    let ready = wait_for_successors(node, &fit_voters.into_keys().collect()).await;
     if ready.is_empty() {
         return;
     }
@@ -79,6 +80,7 @@ pub(crate) async fn transfer(
         .filter(|(peer, _)| **peer != node.id() && voters.contains(peer) && may_lead(**peer));
     let reports = node.consensus.voter_reports();
     let is_drained = |peer| reports.get(peer).is_some_and(|report| report.is_drained);
+    // Best is a voter that answers, then one that is not drained, then the one with the longest log.
     let best = others.max_by_key(|(peer, matched)| {
         (status.answering.contains(peer), !is_drained(*peer), **matched)
     });

@@ -39,7 +39,7 @@ impl LevelUpgrader {
         }
     }
 
-    /// Members that are lost for good are not asked.
+    /// Makes one attempt. Members for which `is_lost` is true will never return, so they are not asked.
     pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
         // If nodes differ, the new release may be the cause. Operators must be able to go back.
         if !self.node.consensus.leadership().is_leader
@@ -50,7 +50,7 @@ impl LevelUpgrader {
         }
         let own = query::supported_levels(&*self.node.modules);
         let current = query::levels(&*self.node.state.view())?;
-        // The takeover raises a lower level.
+        // Below `levels::COMMON`, the gateway raises the level itself, when a new leader takes over.
         if current.core < levels::COMMON || higher_levels(current, [own]).is_none() {
             return Ok(());
         }
@@ -124,7 +124,7 @@ pub(crate) async fn check_supported(
     }
 }
 
-/// Describes each member that keeps the cluster below a core level.
+/// Returns a sentence for each member that keeps the cluster below the core level `level`.
 pub(crate) async fn older_members(
     node: &NodeContext,
     announced: &AnnouncedAddresses,
@@ -175,7 +175,7 @@ fn higher_levels(
         core: common.core.max(current.core),
         engine: common.engine.max(current.engine),
     };
-    (next != current).then_some(next)
+    if next == current { None } else { Some(next) }
 }
 
 #[cfg(test)]

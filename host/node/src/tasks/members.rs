@@ -7,6 +7,7 @@ mod invited;
 mod next_step;
 mod notes;
 pub(crate) mod seats;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +34,9 @@ use next_step::{Seen, Step, next_step};
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Time in which an invited node must join, or a node must take an open seat.
-pub(crate) const INVITATION_TIME: Duration = Duration::from_secs(3600);
+const INVITATION_TIME: Duration = Duration::from_secs(3600);
+/// The value of `PlannedMember::replaces` for a member that replaces no node.
+pub(crate) const NOBODY: NodeId = 0;
 
 /// Changes the members of the cluster while this node leads. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -43,7 +46,7 @@ pub struct Members {
     pub(crate) acknowledged: Acknowledged,
     /// The entry that this leader had committed before the last pause.
     pub(crate) committed_earlier: Arc<Mutex<Option<u64>>>,
-    pub(crate) watched: seats::Watched,
+    pub(crate) silence: silence::SilenceTracker,
     /// True while an operator does not want this node to lead.
     pub(crate) is_drained: Arc<watch::Sender<bool>>,
 }
@@ -53,8 +56,9 @@ impl Members {
         loop {
             let status = self.node.consensus.status();
             self.node.driver.sleep(PAUSE).await;
-            *self.committed_earlier() = status.committed_index.filter(|_| status.has_committed);
-            self.watched.update(&self.node);
+            *self.committed_earlier() =
+                if status.has_committed { status.committed_index } else { None };
+            self.silence.update(&self.node);
             if self.node.consensus.leadership().is_leader
                 && let Err(fault) = self.take_step().await
             {
@@ -115,6 +119,7 @@ impl Members {
         self.node.consensus.change_membership(membership, change).await
     }
 
+    /// Returns the next step, together with the membership that it is based on.
     fn next_step(&self) -> Result<Option<(Membership, Step)>, Fault> {
         let membership = self.node.consensus.membership();
         if !membership.is_committed {
@@ -129,9 +134,12 @@ impl Members {
         let Some(plan) = query::membership_plan(&*view)? else {
             // The gateway first raises the level.
             let knows_plan = query::levels(&*view)?.core >= levels::COMMON;
-            let (cluster, nodes) = (self.node.local_node.cluster(), membership.members.keys());
-            let step = knows_plan.then(|| Step::ChangePlan(MembershipPlan::first(cluster, nodes)));
-            return Ok(step.map(|step| (membership, step)));
+            if !knows_plan {
+                return Ok(None);
+            }
+            let cluster = self.node.local_node.cluster();
+            let first_plan = MembershipPlan::first(cluster, membership.members.keys());
+            return Ok(Some((membership, Step::ChangePlan(first_plan))));
         };
         // The gateway first ends the sessions of a restored cluster, and replaces its plan.
         if plan.cluster != self.node.local_node.cluster() {
@@ -148,16 +156,21 @@ impl Members {
         self.node.consensus.members().into_iter().map(newest).collect()
     }
 
-    /// Returns the members with other addresses than those in the membership.
+    /// Returns the members that have announced different addresses from those in the membership.
     fn moved(&self, membership: &Membership) -> BTreeMap<NodeId, Member> {
         let now = self.node.driver.now();
-        let moved = membership.members.iter().filter_map(|(node, member)| {
-            let announced = self.announced.recent(*node, member, now)?;
-            (announced != *member).then_some((*node, announced))
-        });
-        moved.collect()
+        let mut moved = BTreeMap::new();
+        for (node, member) in &membership.members {
+            if let Some(announced) = self.announced.recent(*node, member, now)
+                && announced != *member
+            {
+                moved.insert(*node, announced);
+            }
+        }
+        moved
     }
 
+    /// Returns the cluster as this leader sees it.
     pub(crate) fn seen<'a>(
         &self,
         plan: &'a MembershipPlan,
@@ -178,7 +191,7 @@ impl Members {
             voters: &membership.voters,
             members: &membership.members,
             answering: status.answering.iter().copied().chain([own]).collect(),
-            silent: self.watched.silent(&self.node),
+            silent: self.silence.silent_members(&self.node),
             behind: behind.collect(),
             now_us: self.passed_us(),
         }
@@ -199,10 +212,13 @@ impl Members {
         clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
-    /// Returns the time from which a new token is valid. One slow clock does not make it earlier.
-    pub(crate) fn token_start_us(&self) -> u64 {
+    /// Returns the time at which an invitation or an open seat expires, if it starts now. One slow clock does not make
+    /// this time earlier.
+    pub(crate) fn invitation_expiry_us(&self) -> u64 {
         let clocks = self.clocks_us();
-        clocks.get(clocks.len() / 2).copied().unwrap_or_else(|| self.node.driver.wall_us())
+        let median_us = clocks.get(clocks.len() / 2).copied();
+        let start_us = median_us.unwrap_or_else(|| self.node.driver.wall_us());
+        start_us + INVITATION_TIME.as_micros() as u64
     }
 
     pub(crate) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {

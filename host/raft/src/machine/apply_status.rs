@@ -133,7 +133,9 @@ impl ApplyStatus {
         *known = index.max(known.map(|(index, _)| index)).map(|index| (index, now));
         let applied = *self.applied.borrow();
         let mut lag = self.lag.lock();
-        if index > Some(applied) && lag.is_none_or(|lag| lag.applied != applied) {
+        let is_behind = index > Some(applied);
+        let is_noted = lag.is_some_and(|lag| lag.applied == applied);
+        if is_behind && !is_noted {
             *lag = Some(Lag { applied, since: now });
         }
     }

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::CallContext;
-use quorate_core::module::{
-    CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
-};
+use quorate_core::module::{CallResult, Export, Instance, ModuleHash, Modules, WithInstances};
 use quorate_core::state::Fault;
 use quorate_runtime::drive::Driver;
 
@@ -21,51 +19,29 @@ pub struct ModuleTimes {
     pub operations: Vec<(u32, Duration)>,
 }
 
-/// Serves one entry.
-#[derive(Debug)]
-pub(super) struct TimedModules<'a> {
-    modules: &'a dyn Modules,
-    driver: &'a Driver,
+/// Collects the [`ModuleTimes`] of one entry.
+#[derive(Debug, Default)]
+pub(super) struct ModuleTimer {
     times: Arc<Mutex<ModuleTimes>>,
 }
 
-impl<'a> TimedModules<'a> {
-    pub(super) fn new(modules: &'a dyn Modules, driver: &'a Driver) -> Self {
-        Self { modules, driver, times: Arc::default() }
+impl ModuleTimer {
+    /// Returns modules whose instances report the time of each call to this timer.
+    pub(super) fn wrap<'a>(
+        &'a self,
+        modules: &'a dyn Modules,
+        driver: &'a Driver,
+    ) -> impl Modules + 'a {
+        WithInstances::new(modules, move |hash, limits| {
+            let instance = modules.instantiate(hash, limits)?;
+            self.times.lock().module = Some(hash);
+            let times = Arc::clone(&self.times);
+            Ok(Box::new(TimedInstance { instance, driver: driver.clone(), times }))
+        })
     }
 
-    pub(super) fn into_times(self) -> ModuleTimes {
+    pub(super) fn take_times(&self) -> ModuleTimes {
         std::mem::take(&mut *self.times.lock())
-    }
-}
-
-impl Modules for TimedModules<'_> {
-    fn load(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        self.modules.load(hash, code, limits)
-    }
-
-    fn is_loaded(&self, hash: ModuleHash) -> bool {
-        self.modules.is_loaded(hash)
-    }
-
-    fn level_max(&self) -> u32 {
-        self.modules.level_max()
-    }
-
-    fn instantiate(
-        &self,
-        hash: ModuleHash,
-        limits: &ModuleLimits,
-    ) -> Result<Box<dyn Instance>, Fault> {
-        let instance = self.modules.instantiate(hash, limits)?;
-        self.times.lock().module = Some(hash);
-        let (driver, times) = (self.driver.clone(), Arc::clone(&self.times));
-        Ok(Box::new(TimedInstance { instance, driver, times }))
     }
 }
 
@@ -84,7 +60,8 @@ impl Instance for TimedInstance {
         fuel: u64,
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
-        let (operation, began) = (context.operation(), self.driver.now());
+        let operation = context.operation();
+        let began = self.driver.now();
         let result = self.instance.call(export, input, fuel, context);
         let took = self.driver.now().saturating_duration_since(began);
         if let Some(operation) = operation {

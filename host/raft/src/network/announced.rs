@@ -35,7 +35,10 @@ impl AnnouncedAddresses {
     }
 
     fn last(&self, node: NodeId, known: &Member) -> Option<(Member, Instant)> {
-        self.members().get(&node).filter(|(it, _)| it.incarnation == known.incarnation).cloned()
+        self.members()
+            .get(&node)
+            .filter(|(member, _)| member.incarnation == known.incarnation)
+            .cloned()
     }
 
     fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Member, Instant)>> {

@@ -65,6 +65,8 @@ impl CommitGuard {
         self.judge(leader, committed, has_other_log)
     }
 
+    /// Refuses the message if it shows a loss, or if an earlier message did. `has_other_log` says that the leader's
+    /// log cannot contain the `committed` entry.
     async fn judge(
         &self,
         leader: Vote,
@@ -79,9 +81,9 @@ impl CommitGuard {
         let shows_loss = |own: Vote| {
             // A leader of an earlier term may lack entries. openraft refuses it.
             let is_current = leader.leader_id.term >= own.leader_id.term;
-            is_current && has_other_log || is_second_leader(leader, own, committed)
+            (is_current && has_other_log) || is_second_leader(leader, own, committed)
         };
-        // The vote on disk is quicker to read, but it may be out of date.
+        // Check the vote on disk first, which is quick to read. It may be out of date, so confirm a loss with openraft.
         let saved = self.deps.log.vote().map(to_raft_vote);
         if !saved.is_some_and(shows_loss) {
             return Ok(());

@@ -34,6 +34,7 @@ impl Pacing {
         appends: impl Stream<Item = Append> + Unpin,
         log: LogStore,
     ) -> impl Stream<Item = Append> {
+        // `sent_end` is the index after the last entry that was sent, or `None` before the first append.
         stream::unfold(
             (self, appends, log, None),
             |(pacing, mut appends, log, sent_end)| async move {
@@ -90,7 +91,8 @@ mod tests {
     /// Returns an empty log, and two appends: entry 1, and then an empty one.
     fn log_and_appends() -> (LogStore, impl Stream<Item = Append>) {
         let node = ExpectedIdentity::Node { node: 1, new_incarnation: [1; 16] };
-        let (driver, disk) = (Driver::simulation(1, 0), MemoryDisk::new());
+        let driver = Driver::simulation(1, 0);
+        let disk = MemoryDisk::new();
         let log = LogStore::open(&driver, &disk, &node, Config::default(), None).unwrap();
         let after = |index, entries| Append {
             vote: Vote::new_committed(1, 1),

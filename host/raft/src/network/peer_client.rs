@@ -464,7 +464,7 @@ pub async fn introduce(
     node: NodeId,
     address: &str,
 ) -> Result<rpc::Introduction, String> {
-    let answer = call_at(local_node, transport, (node, address), Kind::Introduce, &[]).await?;
+    let answer = call_at(local_node, transport, node, address, Kind::Introduce, &[]).await?;
     rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
 }
 
@@ -478,8 +478,7 @@ pub async fn introduce_to_form(
     node: NodeId,
     address: &str,
 ) -> Result<rpc::Introduction, String> {
-    let answer =
-        call_at(local_node, transport, (node, address), Kind::IntroduceToForm, &[]).await?;
+    let answer = call_at(local_node, transport, node, address, Kind::IntroduceToForm, &[]).await?;
     rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
 }
 
@@ -493,7 +492,7 @@ pub async fn ask_to_form(
     node: NodeId,
     address: &str,
 ) -> Result<(), String> {
-    call_at(local_node, transport, (node, address), Kind::Form, &[]).await.map(drop)
+    call_at(local_node, transport, node, address, Kind::Form, &[]).await.map(drop)
 }
 
 /// Asks the node at `address` to admit this node to its seat.
@@ -507,7 +506,7 @@ pub async fn ask_for_seat(
     request: &SeatRequest,
 ) -> Result<SeatAnswer, String> {
     let body = request.encode();
-    let answer = call_at(local_node, transport, (0, address), Kind::TakeSeat, &body).await?;
+    let answer = call_at(local_node, transport, 0, address, Kind::TakeSeat, &body).await?;
     SeatAnswer::decode(&answer).map_err(|error| error.to_string())
 }
 
@@ -515,7 +514,8 @@ pub async fn ask_for_seat(
 async fn call_at(
     local_node: &LocalNode,
     transport: &dyn Transport,
-    (node, address): (NodeId, &str),
+    node: NodeId,
+    address: &str,
     kind: Kind,
     body: &[u8],
 ) -> Result<Bytes, String> {

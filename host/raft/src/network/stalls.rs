@@ -1,6 +1,6 @@
 //! Ends a stream of appends that brings no progress, so that openraft opens a new one.
 //!
-//! Nothing else notices such a stream. Its connection shows signs of life, and heartbeats take another way.
+//! Nothing else notices such a stream. Its connection shows signs of life, and heartbeats are sent separately.
 
 use std::time::Duration;
 
@@ -85,20 +85,22 @@ impl WatchedStream<'_> {
         let stall = async {
             self.log.wait_for_entry(self.next_index).await;
             let now = self.driver.now();
-            let waited = now.saturating_duration_since(*self.lacks_since.get_or_insert(now));
+            let lacks_since = *self.lacks_since.get_or_insert(now);
+            let waited = now.saturating_duration_since(lacks_since);
             self.driver.sleep(self.patience.0.saturating_sub(waited)).await;
         };
         let answer = tokio::select! {
             biased;
             answer = self.answers.next() => answer?,
-            () = stall => Err(self.give_up()),
+            () = stall => Err(self.report_stall()),
         };
         if let Ok(Ok(matched)) = &answer
             && matched.next_index() > self.next_index
         {
             self.next_index = matched.next_index();
             let now = self.driver.now();
-            let waited = now.saturating_duration_since(self.lacks_since.take().unwrap_or(now));
+            let lacked_since = self.lacks_since.take().unwrap_or(now);
+            let waited = now.saturating_duration_since(lacked_since);
             if waited < PATIENCE_MIN {
                 *self.patience = Patience::default();
             }
@@ -106,7 +108,8 @@ impl WatchedStream<'_> {
         Some(answer)
     }
 
-    fn give_up(&mut self) -> RPCError<TypeConfig> {
+    /// Returns the error that ends the stream, and gives the next stream more time.
+    fn report_stall(&mut self) -> RPCError<TypeConfig> {
         let stalled = Stalled { node: self.node, seconds: self.patience.0.as_secs() };
         tracing::warn!("{stalled}");
         self.patience.0 *= 2;

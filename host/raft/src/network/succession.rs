@@ -39,7 +39,8 @@ impl Succession {
     /// Watches a stream of appends from `leader`. Drop the result when the stream ends.
     pub(super) fn watch_stream(&self, leader: NodeId) -> oneshot::Sender<()> {
         let (open, ended) = oneshot::channel();
-        let (this, stream) = (self.clone(), self.streams.subscribe());
+        let this = self.clone();
+        let stream = self.streams.subscribe();
         let _detached = self.deps.driver.task(async move {
             let _ = ended.await;
             drop(stream);
@@ -52,7 +53,8 @@ impl Succession {
     /// Finds out if this node has lost its leader.
     pub(super) async fn leader_loss(&self) -> Result<LeaderLoss, Stopped> {
         let before = self.own_state().await?;
-        let (leader, own) = (before.vote.leader_id.voted_for, self.deps.local_node.name().node);
+        let leader = before.vote.leader_id.voted_for;
+        let own = self.deps.local_node.name().node;
         if !before.vote.committed || leader == own {
             return Ok(before);
         }
@@ -67,14 +69,16 @@ impl Succession {
         );
         // The log may have grown until the streams ended.
         let now = self.own_state().await?;
-        let votes = self.deps.consensus.membership().voters.newest().contains(&own);
-        Ok(LeaderLoss { is_gone: is_gone && votes && now.vote == before.vote, ..now })
+        let is_voter = self.deps.consensus.membership().voters.newest().contains(&own);
+        Ok(LeaderLoss { is_gone: is_gone && is_voter && now.vote == before.vote, ..now })
     }
 
+    /// Returns this node's vote, log and fitness. `is_gone` is always false.
     async fn own_state(&self) -> Result<LeaderLoss, Stopped> {
         let is_fit = !*self.deps.is_drained.borrow() && !self.deps.reserve.is_low();
         let read = move |state: &RaftState<TypeConfig>| {
-            let (vote, last_log_id) = (*state.vote_ref(), state.log_ids.last().copied());
+            let vote = *state.vote_ref();
+            let last_log_id = state.log_ids.last().copied();
             LeaderLoss { vote, last_log_id, is_gone: false, is_fit }
         };
         self.deps.consensus.raft().with_raft_state(read).await.map_err(|_| Stopped)
@@ -82,7 +86,8 @@ impl Succession {
 
     /// Transfers leadership to the voter with the newest log, if a majority has lost `leader`.
     async fn elect_at_once(&self, leader: NodeId) -> Result<(), Stopped> {
-        let (own, loss) = (self.deps.local_node.name().node, self.leader_loss().await?);
+        let own = self.deps.local_node.name().node;
+        let loss = self.leader_loss().await?;
         if !loss.is_gone || !follows(&loss.vote, leader) {
             return Ok(());
         }
@@ -103,8 +108,11 @@ impl Succession {
         if has_election || !voters.is_quorum(|node| losses.contains_key(node)) {
             return Ok(());
         }
-        let ranks = losses.iter().map(|(node, it)| (it.last_log_id, it.is_fit, Reverse(*node)));
-        let successor = ranks.max().map_or(own, |(.., Reverse(node))| node);
+        // The newest log wins. Among equal logs, a fit node wins, and then the lowest id.
+        let best = losses
+            .iter()
+            .max_by_key(|(node, voter)| (voter.last_log_id, voter.is_fit, Reverse(**node)));
+        let successor = best.map_or(own, |(node, _)| *node);
         tracing::info!(leader, successor, "a majority has lost the leader");
         // The successor ignores all transfers but the first, which changes its vote.
         if successor == own {
@@ -122,7 +130,8 @@ impl Succession {
     async fn elect_after_lease(&self, leader: NodeId) -> Result<(), Stopped> {
         let PeerServiceDeps { consensus, local_node, driver, timing, .. } = &*self.deps;
         // Voters begin one after the other, because candidates at the same time split the votes.
-        let (voters, own) = (consensus.membership().voters.all(), local_node.name().node);
+        let voters = consensus.membership().voters.all();
+        let own = local_node.name().node;
         let earlier = voters.range(..own).filter(|node| **node != leader).count() as u32;
         // The lease begins shortly after the last append has arrived.
         let margin = timing.heartbeat / 4;
@@ -135,7 +144,7 @@ impl Succession {
         Ok(())
     }
 
-    /// Returns `None` if `node` is no member.
+    /// Returns `None` if `node` is not a member.
     async fn call(
         &self,
         node: NodeId,

@@ -47,8 +47,10 @@ pub fn seat_name(seat: u64) -> String {
 /// Returns the seat that a certificate with these names belongs to. In the certificate of a single node, such
 /// a name is only that of its host. The own name comes after those of the hosts.
 pub fn named_seat(names: &[String]) -> Option<u64> {
-    let seat = names.iter().rev().find_map(|name| name.strip_prefix("seat-")?.parse().ok());
-    seat.filter(|_| named_node(names).is_none())
+    if named_node(names).is_some() {
+        return None;
+    }
+    names.iter().rev().find_map(|name| name.strip_prefix("seat-")?.parse().ok())
 }
 
 /// Returns true if a certificate with these names is valid for a node.
@@ -86,7 +88,10 @@ fn host_name(host: &str) -> Option<String> {
     let is_reserved = host == ANY_NODE
         || named_node(std::slice::from_ref(&host)).is_some()
         || [".admin", ".viewer", ".backup"].iter().any(|role| host.ends_with(role));
-    (!is_reserved && ServerName::try_from(&*host).is_ok()).then_some(host)
+    if is_reserved || ServerName::try_from(&*host).is_err() {
+        return None;
+    }
+    Some(host)
 }
 
 /// The certificate and key of this process, and the authorities that it trusts. Cheap to clone.

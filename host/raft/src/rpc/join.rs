@@ -102,7 +102,9 @@ impl JoinAnswer {
         let mut input = RecordReader::new(body);
         let answer = match input.u8()? {
             0 => Self::Joined { cluster: input.array()?, proof: input.array()? },
-            1 => Self::NotLeader { leader: Some(rest(&mut input)?).filter(|it| !it.is_empty()) },
+            1 => Self::NotLeader {
+                leader: Some(rest(&mut input)?).filter(|address| !address.is_empty()),
+            },
             2 => Self::Refused { reason: rest(&mut input)? },
             other => {
                 let value = other.into();

@@ -1,4 +1,6 @@
 //! The answer to [`Kind::LeaderLoss`](super::Kind::LeaderLoss). The call has no body.
+//!
+//! A follower that has lost its leader asks the other voters whether they have lost it too (`network/succession.rs`).
 
 use bytes::Bytes;
 use quorate_core::codec::{RecordReader, RecordWriter};
@@ -28,8 +30,10 @@ impl LeaderLoss {
 
     pub(crate) fn decode(body: &[u8]) -> Result<Self, Error> {
         let mut input = RecordReader::new(body);
-        let (vote, last_log_id) = (take_vote(&mut input)?, take_log_id(&mut input)?);
-        let (is_gone, is_fit) = (input.u8()? != 0, input.u8()? != 0);
+        let vote = take_vote(&mut input)?;
+        let last_log_id = take_log_id(&mut input)?;
+        let is_gone = input.u8()? != 0;
+        let is_fit = input.u8()? != 0;
         input.finish()?;
         Ok(Self { vote, last_log_id, is_gone, is_fit })
     }

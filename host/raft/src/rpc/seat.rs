@@ -1,10 +1,10 @@
-//! The messages with which a node without data takes its seat.
+//! The messages with which a node without data takes its [seat](crate::seat).
 //!
 //! ```text
 //! request   member | name of the cluster, with a u32 length
 //! answer    kind u8: 0, then the cluster id [16] and the node's id u64
 //!                  | 1
-//!                  | 2, 3 or 4, then a text with a u32 length
+//!                  | 2, 3 or 4, then a string with a u32 length
 //! ```
 
 use bytes::Bytes;

@@ -1,11 +1,15 @@
+//! Tests of the changes between two versions of a module. The first tests compare only schemas. Those
+//! with `payloads!` also run the conversions of real Rust types, as a node does.
+
 use std::marker::PhantomData;
 
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
+use crate::payload_kind::{is_sent_by_client, kind_name};
 
 fn schema(command: Value, answer: Value) -> Schema {
     let document = json!({
@@ -23,16 +27,16 @@ fn put(fields: Value, required: &[&str]) -> Value {
     json!({ "oneOf": [put] })
 }
 
-/// Returns the changes if the type of the commands, or else of the answers, changes like this.
-fn changes(is_command: bool, old: &Value, new: &Value) -> Vec<String> {
-    let of = |ty: &Value| {
-        if is_command {
-            schema(ty.clone(), json!({ "type": "null" }))
-        } else {
-            schema(json!({ "type": "null" }), ty.clone())
-        }
-    };
-    between_schemas(&of(old), &of(new))
+/// Returns the changes if the type of the commands changes from `old` to `new`.
+fn command_changes(old: &Value, new: &Value) -> Vec<String> {
+    let with_command = |command: &Value| schema(command.clone(), json!({ "type": "null" }));
+    between_schemas(&with_command(old), &with_command(new))
+}
+
+/// Returns the changes if the type of the answers changes from `old` to `new`.
+fn answer_changes(old: &Value, new: &Value) -> Vec<String> {
+    let with_answer = |answer: &Value| schema(json!({ "type": "null" }), answer.clone());
+    between_schemas(&with_answer(old), &with_answer(new))
 }
 
 fn between_schemas(old: &Schema, new: &Schema) -> Vec<String> {
@@ -98,46 +102,53 @@ fn commands_may_only_accept_more_and_answers_only_promise_more() {
             "may break answer halt is new",
         ),
     ] {
-        assert_eq!(changes(true, old, new).join(", "), of_command, "{old} {new}");
-        assert_eq!(changes(false, old, new).join(", "), of_answer, "{old} {new}");
+        assert_eq!(command_changes(old, new).join(", "), of_command, "{old} {new}");
+        assert_eq!(answer_changes(old, new).join(", "), of_answer, "{old} {new}");
     }
 }
 
 trait Payload: Serialize + DeserializeOwned + JsonSchema {}
 impl<T: Serialize + DeserializeOwned + JsonSchema> Payload for T {}
 
-/// Converts a payload of type `T` as quorate-guest does. All other payloads are `()`.
-struct Code<T>(Kind, &'static str, PhantomData<T>);
+/// The code of a module whose payloads of one kind have the type `T`. It converts them as the Rust
+/// library does. All other payloads are `()`.
+struct Code<T> {
+    kind: PayloadKind,
+    codec: &'static str,
+    payload: PhantomData<T>,
+}
 
 impl<T: Payload> Code<T> {
     fn schema(&self) -> Schema {
-        let settings = SchemaSettings::draft2020_12();
-        let settings = if self.0.is_sent_by_client() { settings } else { settings.for_serialize() };
+        let mut settings = SchemaSettings::draft2020_12();
+        if !is_sent_by_client(self.kind) {
+            settings = settings.for_serialize();
+        }
         let mut generator = settings.into_generator();
         let mut document = schema(json!({ "type": "null" }), json!({ "type": "null" })).document;
-        document[self.0.name()] = generator.subschema_for::<T>().to_value();
+        document[kind_name(self.kind)] = generator.subschema_for::<T>().to_value();
         document["$defs"] = generator.take_definitions(true).into();
         Schema::parse(document.to_string().as_bytes()).unwrap()
     }
 }
 
 impl<T: Payload> Converter for Code<T> {
-    fn encode(&self, kind: Kind, json: &[u8]) -> Result<Vec<u8>, String> {
-        if kind != self.0 {
+    fn encode(&self, kind: PayloadKind, json: &[u8]) -> Result<Vec<u8>, String> {
+        if kind != self.kind {
             return Ok(Vec::new());
         }
         let value: T = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        Ok(match self.1 {
+        Ok(match self.codec {
             "json" => serde_json::to_vec(&value).unwrap(),
             _ => postcard::to_allocvec(&value).unwrap(),
         })
     }
 
-    fn decode(&self, kind: Kind, payload: &[u8]) -> Result<Vec<u8>, String> {
-        if kind != self.0 {
+    fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String> {
+        if kind != self.kind {
             return Ok(b"null".to_vec());
         }
-        let value: T = match (self.1, postcard::take_from_bytes(payload)) {
+        let value: T = match (self.codec, postcard::take_from_bytes(payload)) {
             ("json", _) => serde_json::from_slice(payload).map_err(|error| error.to_string())?,
             (_, Ok((value, []))) => value,
             _ => return Err("malformed".to_owned()),
@@ -146,27 +157,30 @@ impl<T: Payload> Converter for Code<T> {
     }
 }
 
-fn between<Old: Payload, New: Payload>(kind: Kind, codecs: [&'static str; 2]) -> Vec<Change> {
-    let old = Code::<Old>(kind, codecs[0], PhantomData);
-    let new = Code::<New>(kind, codecs[1], PhantomData);
-    let schemas = [old.schema(), new.schema()];
-    let old = Interface { codec: old.1, schema: Some(&schemas[0]), converter: Some(&old) };
-    old.changes_to(&Interface { codec: new.1, schema: Some(&schemas[1]), converter: Some(&new) })
+/// Returns the changes if the payloads of one kind change from the type `Old` to `New`.
+fn between<Old: Payload, New: Payload>(
+    kind: PayloadKind,
+    [old_codec, new_codec]: [&'static str; 2],
+) -> Vec<Change> {
+    let old_code = Code::<Old> { kind, codec: old_codec, payload: PhantomData };
+    let new_code = Code::<New> { kind, codec: new_codec, payload: PhantomData };
+    let old_schema = old_code.schema();
+    let new_schema = new_code.schema();
+    let old = Interface { codec: old_codec, schema: Some(&old_schema), converter: Some(&old_code) };
+    let new = Interface { codec: new_codec, schema: Some(&new_schema), converter: Some(&new_code) };
+    old.changes_to(&new)
 }
 
-/// Has `x` for a refusal, and `.` otherwise: for a command and a response with JSON, and then for both
-/// with Postcard.
+/// Returns four characters, each `x` if the change breaks clients, and `.` otherwise. They stand for a
+/// command in JSON, a response in JSON, a command in Postcard, and a response in Postcard.
 fn verdicts<Old: Payload, New: Payload>() -> String {
     let mut verdicts = String::new();
     for codec in ["json", "postcard"] {
-        for kind in [Kind::Command, Kind::Response] {
+        for kind in [PayloadKind::Command, PayloadKind::Response] {
             let changes = between::<Old, New>(kind, [codec; 2]);
             println!("{codec}: {:#?}", lines(&changes));
-            verdicts.push(if changes.iter().any(|it| it.impact == Impact::Breaks) {
-                'x'
-            } else {
-                '.'
-            });
+            let breaks = changes.iter().any(|change| change.impact == Impact::Breaks);
+            verdicts.push(if breaks { 'x' } else { '.' });
         }
     }
     verdicts
@@ -195,9 +209,9 @@ fn postcard_allows_new_variants_only_at_the_end() {
     assert_eq!(verdicts::<Old, Reordered>(), "..xx");
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Appended>>>(), "....");
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Reordered>>>(), "..xx");
-    let changes = lines(&between::<Old, Inserted>(Kind::Command, ["postcard"; 2]));
+    let changes = lines(&between::<Old, Inserted>(PayloadKind::Command, ["postcard"; 2]));
     let misread =
-        r#"breaks command Get has another encoding: {"Get":"a3"} is read as {"Delete":"a3"}"#;
+        r#"breaks command Get has a different encoding: {"Get":"a3"} is read as {"Delete":"a3"}"#;
     assert!(changes.contains(&misread.to_owned()), "{changes:#?}");
 }
 
@@ -232,7 +246,7 @@ fn postcard_allows_other_types_with_the_same_bytes() {
 #[test]
 fn another_codec_breaks_clients_also_without_schemas() {
     let expected = ["breaks codec is postcard instead of json"];
-    assert_eq!(lines(&between::<Old, Old>(Kind::Command, ["json", "postcard"])), expected);
+    assert_eq!(lines(&between::<Old, Old>(PayloadKind::Command, ["json", "postcard"])), expected);
     let interface = |codec| Interface { codec, schema: None, converter: None };
     assert_eq!(lines(&interface("json").changes_to(&interface("postcard"))), expected);
 }
@@ -258,14 +272,14 @@ fn aliases_keep_old_commands_working() {
     }
     assert_eq!(verdicts::<Old, Renamed>(), "x.xx");
     assert_eq!(
-        lines(&between::<Old, Aliased>(Kind::Command, ["postcard"; 2])),
+        lines(&between::<Old, Aliased>(PayloadKind::Command, ["postcard"; 2])),
         [
             "safe command Ping is an old name of `Hello`",
             "safe command Send is an old name of `Move`"
         ]
     );
-    assert_eq!(between::<Vec<Old>, Vec<Aliased>>(Kind::Command, ["json"; 2]), []);
-    let changes = lines(&between::<Old, AliasedAndChanged>(Kind::Command, ["json"; 2]));
+    assert_eq!(between::<Vec<Old>, Vec<Aliased>>(PayloadKind::Command, ["json"; 2]), []);
+    let changes = lines(&between::<Old, AliasedAndChanged>(PayloadKind::Command, ["json"; 2]));
     assert!(changes[0].starts_with("breaks command Send is refused: missing field `fee`"));
     assert_eq!(verdicts::<Old, FieldIgnored>(), "xxxx");
 }
@@ -290,13 +304,16 @@ fn breaks_that_only_the_code_shows_are_found() {
     }
     assert_eq!(verdicts::<Strict, Wider>(), ".xxx");
     assert_eq!(verdicts::<String, std::net::Ipv4Addr>(), "x.xx");
-    assert_eq!(between::<Outer, Outer>(Kind::Command, ["json"; 2]), []);
-    assert_eq!(between::<Outer, Narrower>(Kind::Command, ["json"; 2])[0].impact, Impact::Breaks);
+    assert_eq!(between::<Outer, Outer>(PayloadKind::Command, ["json"; 2]), []);
+    assert_eq!(
+        between::<Outer, Narrower>(PayloadKind::Command, ["json"; 2])[0].impact,
+        Impact::Breaks
+    );
 }
 
 #[test]
 fn postcard_type_without_an_example_must_stay_in_place() {
-    // Its schema is that of any string.
+    // Its schema allows any string, so its code refuses all examples.
     type Address = std::net::SocketAddr;
     payloads! {
         enum Old { Get(u8), Join(Address) }
@@ -317,8 +334,8 @@ fn recursive_types_are_compared_to_their_end() {
     assert_eq!(verdicts::<Old, New>(), "..xx");
 }
 
-/// A schema with the fields of `more`.
-fn with(command: Value, more: Value) -> Schema {
+/// Returns a schema with this command, and with the further top-level keys of `more`.
+fn schema_with(command: Value, more: Value) -> Schema {
     let mut document = schema(command, json!({ "type": "null" })).document;
     document.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     Schema::parse(document.to_string().as_bytes()).unwrap()
@@ -326,10 +343,11 @@ fn with(command: Value, more: Value) -> Schema {
 
 #[test]
 fn each_command_keeps_its_own_result() {
-    let (text, number) = (json!({ "type": "string" }), json!({ "type": "number" }));
+    let text = json!({ "type": "string" });
+    let number = json!({ "type": "number" });
     let module = |command: Value, results: Value| {
         let response = json!({ "anyOf": [text, number] });
-        with(command, json!({ "response": response, "results": { "command": results } }))
+        schema_with(command, json!({ "response": response, "results": { "command": results } }))
     };
     let old = module(json!({ "enum": ["a", "b"] }), json!({ "a": text, "b": number }));
     let swapped = module(json!({ "enum": ["a", "b"] }), json!({ "a": number, "b": number }));
@@ -349,7 +367,7 @@ fn each_command_keeps_its_own_result() {
 
     let tagged = |returns| {
         let command = json!({ "oneOf": [{ "const": "a", "x-returns": returns }] });
-        with(command, json!({ "response": { "enum": ["done", "queued"] } }))
+        schema_with(command, json!({ "response": { "enum": ["done", "queued"] } }))
     };
     let changes = between_schemas(&tagged("done"), &tagged("queued"));
     assert_eq!(changes, ["breaks command a does not return `done` any more"]);
@@ -364,7 +382,10 @@ fn errors_keep_their_names_codes_and_fields() {
     let module = |name: &str, code: u32, field: &str| {
         let fields =
             json!({ "type": "object", "properties": { field: true }, "required": [field] });
-        with(json!(true), json!({ "errors": [{ "name": name, "code": code, "fields": fields }] }))
+        schema_with(
+            json!(true),
+            json!({ "errors": [{ "name": name, "code": code, "fields": fields }] }),
+        )
     };
     for (new, expected) in [
         (module("low", 1, "left"), ""),
@@ -389,13 +410,13 @@ fn closing_a_function_breaks_users_and_opening_one_is_shown() {
         (named(false), two, "safe command b is new, and open to users"),
         (unnamed(true), unnamed(false), "breaks command is no longer open to users"),
     ] {
-        assert_eq!(changes(true, &old, &new).concat(), expected);
+        assert_eq!(command_changes(&old, &new).concat(), expected);
     }
 }
 
 #[test]
 fn public_queries_are_known_by_all_their_names_and_each_change_is_shown() {
-    let with = |query: Value| {
+    let with_query = |query: Value| {
         let mut document = schema(json!({ "type": "null" }), json!(true)).document;
         document["query"] = query;
         Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
@@ -403,24 +424,73 @@ fn public_queries_are_known_by_all_their_names_and_each_change_is_shown() {
     let named = |is_public: bool| {
         let a =
             json!({ "const": "a", "x-aliases": ["old"], "x-users": true, "x-visitors": is_public });
-        with(json!({ "oneOf": [a, { "const": "b" }] }))
+        with_query(json!({ "oneOf": [a, { "const": "b" }] }))
     };
     let names = [Some("a"), Some("old"), Some("b"), Some("c"), None];
     assert_eq!(names.map(|name| named(true).is_public(name)), [true, true, false, false, false]);
-    assert!(with(json!({ "type": "null", "x-visitors": true })).is_public(None));
-    let only_b = with(json!({ "oneOf": [{ "const": "b" }] }));
+    assert!(with_query(json!({ "type": "null", "x-visitors": true })).is_public(None));
+    let only_b = with_query(json!({ "oneOf": [{ "const": "b" }] }));
     for (old, new, expected) in [
         (named(false), named(true), "safe query a is now open to visitors"),
         (named(true), named(false), "breaks query a is no longer open to visitors"),
         (
-            with(json!({ "oneOf": [{ "const": "a" }] })),
-            with(json!({ "oneOf": [{ "const": "a", "x-users": true, "x-clients": false }] })),
+            with_query(json!({ "oneOf": [{ "const": "a" }] })),
+            with_query(json!({ "oneOf": [{ "const": "a", "x-users": true, "x-clients": false }] })),
             "breaks query a is no longer open to clients",
         ),
         (only_b, named(true), "safe query a is new, and open to visitors"),
-        (with(json!({ "type": "null" })), named(true), "safe query a is new, and open to visitors"),
+        (
+            with_query(json!({ "type": "null" })),
+            named(true),
+            "safe query a is new, and open to visitors",
+        ),
     ] {
         let changes = between_schemas(&old, &new);
         assert!(changes.iter().any(|change| change == expected), "{changes:?}");
     }
+}
+
+#[test]
+fn opened_access_is_a_value_and_only_old_nodes_need_the_text() {
+    let module = |is_open: bool| {
+        schema(json!({ "oneOf": [{ "const": "a", "x-users": is_open }] }), json!(true))
+    };
+    let closed = module(false);
+    let open = module(true);
+    let interface = |schema| Interface { codec: "json", schema: Some(schema), converter: None };
+    let opening = interface(&closed).changes_to(&interface(&open)).remove(0);
+    let closing = interface(&open).changes_to(&interface(&closed)).remove(0);
+    assert_eq!(json!(opening)["opens-access"], true);
+    assert_eq!(json!(closing)["opens-access"], false);
+    // The CLI of release 0.1.3 looks for these words.
+    assert!(opening.text.contains("open to "));
+
+    for (mut change, expected) in [
+        (json!({ "impact": "safe", "text": "other words", "opens-access": true }), true),
+        (json!({ "impact": "safe", "text": "open to users", "opens-access": false }), false),
+        (json!({ "impact": "safe", "text": "is now open to users" }), true),
+        (json!({ "impact": "breaks", "text": "is no longer open to users" }), false),
+    ] {
+        change["place"] = json!("command a");
+        let change: Change = serde_json::from_value(change).unwrap();
+        assert_eq!(change.opens_access(), expected, "{change}");
+    }
+}
+
+#[test]
+fn change_in_a_nested_field_names_the_whole_path() {
+    let nested = |fields: Value, required: &[&str]| {
+        let inner = json!({ "type": "object", "properties": fields, "required": required });
+        put(json!({ "outer": inner }), &["outer"])
+    };
+    let empty = nested(json!({}), &[]);
+    let filled = nested(json!({ "inner": true }), &["inner"]);
+    assert_eq!(
+        command_changes(&empty, &filled),
+        ["breaks command put new field `outer.inner` has no default"]
+    );
+    assert_eq!(
+        command_changes(&filled, &empty),
+        ["breaks command put field `outer.inner` is gone"]
+    );
 }

@@ -1,194 +1,299 @@
-//! Compares the JSON form of two types.
+//! Compares two types by their JSON form: does the receiver's type allow every value that the
+//! sender's type can produce?
+//!
+//! The comparison walks both types in parallel, and reports the worst mismatch.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::{ptr, slice};
+use std::ptr;
 
-use super::Impact;
-use crate::{Field, Schema, Type};
+use super::{Finding, Impact};
+use crate::{Field, Schema, Type, Variant};
 
-/// A value that the receiver does not understand.
-#[derive(Clone)]
-pub(super) struct Problem {
-    pub(super) impact: Impact,
-    pub(super) text: String,
-}
-
-pub(super) fn breaks(text: impl Into<String>) -> Option<Problem> {
-    Some(Problem { impact: Impact::Breaks, text: text.into() })
-}
-
-pub(super) fn worst(problems: impl Iterator<Item = Problem>) -> Option<Problem> {
-    problems.min_by_key(|problem| problem.impact)
-}
-
-/// Nesting of types that is compared.
+/// Deepest nesting of types that is compared.
 const DEPTH_MAX: usize = 256;
 
-/// Checks that the receiver understands everything that the sender may send.
+/// The kind of program that reads the values. It decides about unknown fields and variants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reader {
+    /// A module must understand every field and variant. Messages call its type the new one.
+    Module,
+    /// A client ignores new fields, and may cope with new variants. Messages call its type the old one.
+    Client,
+}
+
+/// Compares types of the sender's schema with types of the receiver's schema.
 pub(super) struct Comparison<'a> {
     sender: &'a Schema,
     receiver: &'a Schema,
-    is_sent_by_client: bool,
-    /// The result for each pair of types. A pair has no problem while it is being compared, which ends
-    /// the recursion.
-    results: RefCell<BTreeMap<(*const Type, *const Type), Option<Problem>>>,
+    reader: Reader,
+    /// The result for each pair of types that was visited. While a pair is being compared, it counts
+    /// as compatible. This ends the walk through a recursive type.
+    results: RefCell<BTreeMap<TypePair, Option<Mismatch>>>,
+}
+
+/// Identifies two types by their addresses in the schemas.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TypePair {
+    sent: *const Type,
+    received: *const Type,
+}
+
+/// A kind of value that the sender can produce, and the receiver does not understand.
+#[derive(Clone)]
+struct Mismatch {
+    impact: Impact,
+    /// Names of the fields that lead to the value, the outermost first.
+    field_path: Vec<String>,
+    /// True if the last field of the path exists only in the new version.
+    is_new_field: bool,
+    text: String,
+}
+
+impl Mismatch {
+    fn breaks(text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { impact: Impact::Breaks, field_path: Vec::new(), is_new_field: false, text }
+    }
+
+    /// Returns the same mismatch as seen from the object that has the field `name`.
+    fn in_field(mut self, name: &str) -> Self {
+        self.field_path.insert(0, name.to_owned());
+        self
+    }
+
+    fn in_new_field(mut self, name: &str) -> Self {
+        self.is_new_field = true;
+        self.in_field(name)
+    }
+
+    fn into_finding(self) -> Finding {
+        if self.field_path.is_empty() {
+            return Finding::new(self.impact, self.text);
+        }
+        let noun = if self.is_new_field { "new field" } else { "field" };
+        let path = self.field_path.join(".");
+        Finding::new(self.impact, format!("{noun} `{path}` {}", self.text))
+    }
+}
+
+/// Returns the first of the mismatches with the worst impact.
+fn worst(mismatches: impl IntoIterator<Item = Option<Mismatch>>) -> Option<Mismatch> {
+    mismatches.into_iter().flatten().min_by_key(|mismatch| mismatch.impact)
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(sender: &'a Schema, receiver: &'a Schema, is_sent_by_client: bool) -> Self {
-        Self { sender, receiver, is_sent_by_client, results: RefCell::default() }
+    pub(super) fn new(sender: &'a Schema, receiver: &'a Schema, reader: Reader) -> Self {
+        Self { sender, receiver, reader, results: RefCell::default() }
     }
 
-    /// Returns the worst problem with the values that the sender may send.
-    pub(super) fn problem(&self, sent: &'a Type, received: &'a Type) -> Option<Problem> {
-        self.within(sent, received, DEPTH_MAX)
+    /// Returns the worst problem that the receiver has with the values of the type `sent`.
+    pub(super) fn check(&self, sent: &'a Type, received: &'a Type) -> Option<Finding> {
+        self.compare(sent, received, 0).map(Mismatch::into_finding)
     }
 
-    fn within(&self, sent: &'a Type, received: &'a Type, depth: usize) -> Option<Problem> {
-        if depth == 0 {
-            return breaks("is nested too deeply to compare");
+    /// Compares two types, unless the result is known.
+    fn compare(&self, sent: &'a Type, received: &'a Type, depth: usize) -> Option<Mismatch> {
+        if depth == DEPTH_MAX {
+            return Some(Mismatch::breaks("is nested too deeply to compare"));
         }
-        let pair = (ptr::from_ref(sent), ptr::from_ref(received));
+        let pair = TypePair { sent: ptr::from_ref(sent), received: ptr::from_ref(received) };
         if let Some(known) = self.results.borrow().get(&pair) {
             return known.clone();
         }
         self.results.borrow_mut().insert(pair, None);
-        let problem = self.compare(sent, received, depth);
-        let problem = worst(problem.into_iter().chain(self.denied_field(sent, received)));
-        self.results.borrow_mut().insert(pair, problem.clone());
-        problem
+        let in_structure = self.compare_structure(sent, received, depth + 1);
+        let mismatch = worst([in_structure, self.find_denied_field(sent, received)]);
+        self.results.borrow_mut().insert(pair, mismatch.clone());
+        mismatch
     }
 
     /// A client in Rust refuses a new field in a type with `#[serde(deny_unknown_fields)]`.
-    fn denied_field(&self, sent: &'a Type, received: &'a Type) -> Option<Problem> {
+    fn find_denied_field(&self, sent: &'a Type, received: &'a Type) -> Option<Mismatch> {
         let Type::Named(name) = received else { return None };
         if self.receiver.document["$defs"][name]["additionalProperties"] != false {
             return None;
         }
-        let known = self.receiver.fields(received)?;
-        let is_new = |field: &&Field| !known.iter().any(|known| known.name == field.name);
-        let new = &self.sender.fields(sent)?.iter().find(is_new)?.name;
-        breaks(format!("new field `{new}` is refused by `deny_unknown_fields` of {name}"))
+        let received_fields = self.receiver.fields(received)?;
+        let sent_fields = self.sender.fields(sent)?;
+        let unknown =
+            sent_fields.iter().find(|field| find_field(received_fields, &field.name).is_none())?;
+        let text = format!("is refused by `deny_unknown_fields` of {name}");
+        Some(Mismatch::breaks(text).in_new_field(&unknown.name))
     }
 
-    fn compare(&self, sent: &'a Type, whole: &'a Type, depth: usize) -> Option<Problem> {
-        let (sent, received) = (self.sender.resolve(sent), self.receiver.resolve(whole));
-        let problem = |sent, received| self.within(sent, received, depth - 1);
-        let differs = || breaks(format!("is {}", self.name_of_new(sent, received)));
+    /// `depth` is that of the types inside these two.
+    fn compare_structure(
+        &self,
+        declared_sent: &'a Type,
+        declared_received: &'a Type,
+        depth: usize,
+    ) -> Option<Mismatch> {
+        let sent = self.sender.resolve(declared_sent);
+        let received = self.receiver.resolve(declared_received);
+        let compare = |sent: &'a Type, received: &'a Type| self.compare(sent, received, depth);
         match (sent, received) {
             (_, Type::Any) => None,
+            // The sender may choose any variant. The receiver's type keeps its name, because
+            // `find_denied_field` needs that.
             (Type::OneOf(variants), _) => {
-                worst(variants.iter().filter_map(|variant| problem(&variant.ty, whole)))
+                worst(variants.iter().map(|variant| compare(&variant.ty, declared_received)))
             }
-            (_, Type::OneOf(variants)) => {
-                // The variants of an optional enum are those of the enum, and null.
-                let variants = variants.iter().flat_map(|it| match self.receiver.resolve(&it.ty) {
-                    Type::OneOf(inner) => &inner[..],
-                    _ => slice::from_ref(it),
-                });
-                let variants: Vec<_> = variants.collect();
-                let mut problems = Vec::new();
-                for variant in &variants {
-                    problems.push((&variant.ty, problem(sent, &variant.ty)?));
-                }
-                let sent_name = name_of_variant(sent);
-                let is_enum =
-                    variants.iter().all(|it| it.ty == Type::Null || it.operation().is_some());
-                if let Some(name) = sent_name.filter(|_| is_enum) {
-                    let known = variants.iter().position(|variant| {
-                        variant.operation().is_some_and(|known| known.name == name)
-                    });
-                    return match (known, self.is_sent_by_client) {
-                        (Some(at), _) => problems.into_iter().nth(at).map(|(_, problem)| problem),
-                        (None, true) => breaks(format!("cannot be `{name}` any more")),
-                        (None, false) => Some(Problem {
-                            impact: Impact::MayBreak,
-                            text: format!("can also be `{name}`"),
-                        }),
-                    };
-                }
-                // A problem within the only object says more than the whole type.
-                let mut objects = problems
-                    .into_iter()
-                    .filter(|(ty, _)| matches!(self.receiver.resolve(ty), Type::Object(_)));
-                match (sent, objects.next(), objects.next()) {
-                    (Type::Object(_), Some((_, problem)), None) => Some(problem),
-                    _ => differs(),
-                }
+            (_, Type::OneOf(variants)) => self.compare_with_union(sent, received, variants, depth),
+            (Type::Object(sent), Type::Object(received)) => {
+                self.compare_fields(sent, received, depth)
             }
-            (Type::Object(sent), Type::Object(received)) => self.fields(sent, received, depth - 1),
             (Type::Object(fields), Type::Map(value)) => {
-                worst(fields.iter().filter_map(|field| problem(&field.ty, value)))
+                worst(fields.iter().map(|field| compare(&field.ty, value)))
             }
             (Type::List(sent), Type::List(received)) | (Type::Map(sent), Type::Map(received)) => {
-                problem(sent, received)
+                compare(sent, received)
             }
             (Type::Tuple(sent), Type::Tuple(received)) if sent.len() == received.len() => {
-                let pairs = sent.iter().zip(received);
-                worst(pairs.filter_map(|(sent, received)| problem(sent, received)))
+                worst(sent.iter().zip(received).map(|(sent, received)| compare(sent, received)))
             }
-            (Type::Tuple(items), Type::List(item)) => {
-                worst(items.iter().filter_map(|sent| problem(sent, item)))
+            (Type::Tuple(items), Type::List(list_item)) => {
+                worst(items.iter().map(|item| compare(item, list_item)))
             }
             (Type::Integer { min, max }, Type::Integer { min: lowest, max: highest }) => {
-                let fits = min >= lowest && max <= highest;
-                if fits { None } else { breaks(self.range(sent, received)) }
+                if min >= lowest && max <= highest {
+                    return None;
+                }
+                let new_range = match self.reader {
+                    Reader::Module => format!("from {lowest} to {highest}"),
+                    Reader::Client => format!("from {min} to {max}"),
+                };
+                Some(Mismatch::breaks(format!("is now {new_range}")))
             }
             (Type::Integer { .. }, Type::Number) | (Type::Constant(_), Type::Text) => None,
-            (sent, received) if sent == received => None,
-            _ => differs(),
+            _ if sent == received => None,
+            _ => Some(self.different_type(sent, received)),
         }
     }
 
-    fn fields(&self, sent: &'a [Field], received: &'a [Field], depth: usize) -> Option<Problem> {
-        let find = |fields: &'a [Field], name: &str| fields.iter().find(|it| it.name == name);
-        for field in received.iter().filter(|field| field.is_required) {
-            let name = &field.name;
-            let other = find(sent, name);
-            match (other.map(|other| other.is_required), self.is_sent_by_client) {
-                (Some(true), _) => {}
-                (None, true) => return breaks(format!("new field `{name}` has no default")),
-                (None, false) => return breaks(format!("field `{name}` is gone")),
-                (Some(false), true) => {
-                    return breaks(format!("field `{name}` has no default any more"));
-                }
-                (Some(false), false) => return breaks(format!("field `{name}` may be absent")),
+    /// One of the `variants` of the receiver's `union` must allow `sent`. If none does, this picks the
+    /// mismatch that tells the author most.
+    fn compare_with_union(
+        &self,
+        sent: &'a Type,
+        union: &'a Type,
+        variants: &'a [Variant],
+        depth: usize,
+    ) -> Option<Mismatch> {
+        let variants = self.with_inner_variants(variants);
+        // The mismatch with each variant, in the same order.
+        let mut mismatches = Vec::new();
+        for variant in &variants {
+            match self.compare(sent, &variant.ty, depth) {
+                Some(mismatch) => mismatches.push(mismatch),
+                None => return None,
             }
         }
-        worst(sent.iter().filter_map(|field| {
-            let name = &field.name;
-            let Some(other) = find(received, name) else {
+
+        // In an enum, only the variant with the same name matters.
+        let is_enum = variants
+            .iter()
+            .all(|variant| variant.ty == Type::Null || variant.operation().is_some());
+        if is_enum && let Some(name) = variant_name(sent) {
+            let same_name = variants
+                .iter()
+                .position(|variant| variant.operation().is_some_and(|known| known.name == name));
+            return Some(match same_name {
+                Some(position) => mismatches.swap_remove(position),
+                None => self.unknown_variant(name),
+            });
+        }
+
+        // If the union has only one object, the mismatch with that object says more than the
+        // names of the two types.
+        let is_object = |ty: &Type| matches!(self.receiver.resolve(ty), Type::Object(_));
+        let objects: Vec<usize> =
+            (0..variants.len()).filter(|&position| is_object(&variants[position].ty)).collect();
+        if matches!(sent, Type::Object(_)) && objects.len() == 1 {
+            return Some(mismatches.swap_remove(objects[0]));
+        }
+        Some(self.different_type(sent, union))
+    }
+
+    /// Replaces each of the receiver's variants that is a union itself with its own variants. For
+    /// example, the variants of an optional enum are those of the enum, and null.
+    fn with_inner_variants(&self, variants: &'a [Variant]) -> Vec<&'a Variant> {
+        let mut all = Vec::new();
+        for variant in variants {
+            match self.receiver.resolve(&variant.ty) {
+                Type::OneOf(inner) => all.extend(inner),
+                _ => all.push(variant),
+            }
+        }
+        all
+    }
+
+    fn compare_fields(
+        &self,
+        sent: &'a [Field],
+        received: &'a [Field],
+        depth: usize,
+    ) -> Option<Mismatch> {
+        if let Some(mismatch) = self.find_missing_field(sent, received) {
+            return Some(mismatch);
+        }
+        worst(sent.iter().map(|field| {
+            let mismatch = match find_field(received, &field.name) {
+                Some(counterpart) => self.compare(&field.ty, &counterpart.ty, depth)?,
+                None if self.reader == Reader::Module => Mismatch::breaks("is gone"),
                 // Clients ignore new fields.
-                let is_refused = self.is_sent_by_client;
-                return breaks(format!("field `{name}` is gone")).filter(|_| is_refused);
+                None => return None,
             };
-            let Problem { impact, text } = self.within(&field.ty, &other.ty, depth)?;
-            let text = match text.split_once("field `") {
-                Some((before, inner)) => format!("{before}field `{name}.{inner}"),
-                None => format!("field `{name}` {text}"),
-            };
-            Some(Problem { impact, text })
+            Some(mismatch.in_field(&field.name))
         }))
     }
 
-    /// Names the type of the new module.
-    fn name_of_new(&self, sent: &Type, received: &Type) -> String {
-        let (new, old) = if self.is_sent_by_client { (received, sent) } else { (sent, received) };
-        format!("{} instead of {}", name(new), name(old))
+    /// Finds a field that the receiver requires, and the sender may leave out.
+    fn find_missing_field(&self, sent: &[Field], received: &[Field]) -> Option<Mismatch> {
+        for required in received.iter().filter(|field| field.is_required) {
+            let name = required.name.as_str();
+            let mismatch = match (find_field(sent, name), self.reader) {
+                (Some(field), _) if field.is_required => continue,
+                (Some(_), Reader::Module) => {
+                    Mismatch::breaks("has no default any more").in_field(name)
+                }
+                (Some(_), Reader::Client) => Mismatch::breaks("may be absent").in_field(name),
+                (None, Reader::Module) => Mismatch::breaks("has no default").in_new_field(name),
+                (None, Reader::Client) => Mismatch::breaks("is gone").in_field(name),
+            };
+            return Some(mismatch);
+        }
+        None
     }
 
-    fn range(&self, sent: &Type, received: &Type) -> String {
-        let new = if self.is_sent_by_client { received } else { sent };
-        match new {
-            Type::Integer { min, max } => format!("is now from {min} to {max}"),
-            other => format!("is now {}", name(other)),
+    fn unknown_variant(&self, name: &str) -> Mismatch {
+        match self.reader {
+            Reader::Module => Mismatch::breaks(format!("cannot be `{name}` any more")),
+            Reader::Client => Mismatch {
+                impact: Impact::MayBreak,
+                field_path: Vec::new(),
+                is_new_field: false,
+                text: format!("can also be `{name}`"),
+            },
         }
+    }
+
+    fn different_type(&self, sent: &Type, received: &Type) -> Mismatch {
+        let sent = describe(sent);
+        let received = describe(received);
+        Mismatch::breaks(match self.reader {
+            Reader::Module => format!("is {received} instead of {sent}"),
+            Reader::Client => format!("is {sent} instead of {received}"),
+        })
     }
 }
 
-/// Returns the name of an enum's variant in serde's default form.
-fn name_of_variant(ty: &Type) -> Option<&str> {
+fn find_field<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
+    fields.iter().find(|field| field.name == name)
+}
+
+/// Returns the name, if `ty` looks like a variant in serde's default form.
+fn variant_name(ty: &Type) -> Option<&str> {
     match ty {
         Type::Constant(name) => Some(name),
         Type::Object(fields) => match &fields[..] {
@@ -199,8 +304,8 @@ fn name_of_variant(ty: &Type) -> Option<&str> {
     }
 }
 
-/// Names a type in messages.
-fn name(ty: &Type) -> String {
+/// Names a type in a message.
+fn describe(ty: &Type) -> String {
     match ty {
         Type::Any => "any value".to_owned(),
         Type::Null => "null".to_owned(),
@@ -212,9 +317,9 @@ fn name(ty: &Type) -> String {
         Type::List(_) | Type::Tuple(_) => "list".to_owned(),
         Type::Map(_) | Type::Object(_) => "object".to_owned(),
         Type::Named(name) => name.clone(),
-        Type::All(_) => name(ty.outline()),
+        Type::All(_) => describe(ty.outline()),
         Type::OneOf(variants) => {
-            let names: Vec<String> = variants.iter().map(|variant| name(&variant.ty)).collect();
+            let names: Vec<String> = variants.iter().map(|variant| describe(&variant.ty)).collect();
             names.join(" or ")
         }
     }

@@ -1,11 +1,12 @@
-//! Examples of a JSON Schema, for trying them on modules.
+//! Generates example values for a JSON Schema, which are then run through the code of modules.
 //!
-//! The first example has another value in each place, so that swapped fields show. Each further example
-//! differs from it in one place: another variant, a bound of an integer, or an absent field.
+//! In the first example, neighbouring fields have different values, so that swapped fields show. Each
+//! further example differs from the first in one respect: it has a different variant, a bound of an
+//! integer, or an absent field. So the number of examples is the sum of all choices, not their product.
 
 use serde_json::{Map, Value, json};
 
-use crate::{Type, types};
+use crate::{Type, entries, items, references, types};
 
 /// Most schemas that are visited for one set of examples.
 const VISITS_MAX: u32 = 2000;
@@ -20,23 +21,40 @@ pub(crate) struct Examples {
 }
 
 impl Examples {
-    /// `definitions` has the named types.
+    /// `definitions` has the named types, to which `schema` may refer.
     pub(crate) fn of(schema: &Value, definitions: &Value) -> Self {
-        let mut writer = Writer { definitions, open: Vec::new(), visits: 0, is_complete: true };
-        let values = writer.examples(schema);
-        Self { is_complete: writer.is_complete && !values.is_empty(), values }
+        let mut generator =
+            Generator { definitions, enclosing_types: Vec::new(), visits: 0, is_complete: true };
+        let values = generator.examples(schema);
+        let is_complete = generator.is_complete && !values.is_empty();
+        Self { values, is_complete }
     }
 }
 
-struct Writer<'a> {
+/// One choice for a field of an object.
+#[derive(Clone)]
+struct FieldChoice {
+    name: String,
+    /// `None` leaves the field out.
+    value: Option<Value>,
+}
+
+impl FieldChoice {
+    fn absent(name: &str) -> Self {
+        Self { name: name.to_owned(), value: None }
+    }
+}
+
+struct Generator<'a> {
     definitions: &'a Value,
-    /// The named types that contain the current place.
-    open: Vec<String>,
+    /// The named types around the schema that is being visited.
+    enclosing_types: Vec<String>,
+    /// Number of schemas visited so far. It limits the work, and gives each field a different value.
     visits: u32,
     is_complete: bool,
 }
 
-impl Writer<'_> {
+impl Generator<'_> {
     fn examples(&mut self, schema: &Value) -> Vec<Value> {
         self.visits += 1;
         if self.visits > VISITS_MAX {
@@ -49,50 +67,64 @@ impl Writer<'_> {
         if let Some(Value::Array(values)) = schema.get("enum") {
             return values.clone();
         }
-        let list = |name| schema.get(name).and_then(Value::as_array);
-        let mut parts = Vec::new();
-        parts.extend(schema["$ref"].as_str().map(|reference| self.named(reference)));
-        for variants in [list("oneOf"), list("anyOf")].into_iter().flatten() {
-            parts.push(variants.iter().flat_map(|variant| self.examples(variant)).collect());
+
+        // Several keywords can describe the same value. Each of them adds the examples of one part.
+        let mut parts: Vec<Vec<Value>> = Vec::new();
+        if let Some(reference) = schema["$ref"].as_str() {
+            parts.push(self.of_named_type(reference));
         }
-        parts.extend(list("allOf").into_iter().flatten().map(|part| self.examples(part)));
+        for keyword in ["oneOf", "anyOf"] {
+            if let Some(variants) = schema[keyword].as_array() {
+                parts.push(variants.iter().flat_map(|variant| self.examples(variant)).collect());
+            }
+        }
+        for part in items(&schema["allOf"]) {
+            parts.push(self.examples(part));
+        }
         if parts.is_empty() || schema.get("properties").is_some() {
-            parts.push(match &schema["type"] {
-                Value::String(name) => self.of_type(name, schema),
-                Value::Array(names) => {
-                    let names = names.iter().filter_map(Value::as_str);
-                    names.flat_map(|name| self.of_type(name, schema)).collect()
-                }
-                _ if schema == false || schema.get("not").is_some() => Vec::new(),
-                _ => vec![json!(1), json!("a"), json!(true), json!([]), json!({}), Value::Null],
-            });
+            parts.push(self.of_declared_type(schema));
         }
-        self.vary(&parts).into_iter().map(flatten).collect()
+        self.combine(&parts).into_iter().map(join_parts).collect()
     }
 
-    fn named(&mut self, reference: &str) -> Vec<Value> {
-        let name = types::referred(reference);
-        // A recursive type contains itself once, so that all its variants appear.
-        if self.open.iter().filter(|open| **open == name).count() == 2 {
+    fn of_named_type(&mut self, reference: &str) -> Vec<Value> {
+        let name = references::type_name(reference);
+        // A recursive type may contain itself once, so that all of its variants appear.
+        let nesting = self.enclosing_types.iter().filter(|enclosing| **enclosing == name).count();
+        if nesting == 2 {
             return Vec::new();
         }
         let definition = &self.definitions[&name];
-        self.open.push(name);
+        self.enclosing_types.push(name);
         let examples = self.examples(definition);
-        self.open.pop();
+        self.enclosing_types.pop();
         examples
     }
 
-    fn of_type(&mut self, name: &str, schema: &Value) -> Vec<Value> {
-        // One byte has room for it.
-        let number = self.visits % 100 + 1;
+    /// Follows the keyword `type`, which has one name such as `"string"`, or a list of names.
+    fn of_declared_type(&mut self, schema: &Value) -> Vec<Value> {
+        let allows_nothing = schema == false || schema.get("not").is_some();
+        match &schema["type"] {
+            Value::String(name) => self.of_basic_type(name, schema),
+            Value::Array(names) => {
+                let names = names.iter().filter_map(Value::as_str);
+                names.flat_map(|name| self.of_basic_type(name, schema)).collect()
+            }
+            _ if allows_nothing => Vec::new(),
+            _ => vec![json!(1), json!("a"), json!(true), json!([]), json!({}), Value::Null],
+        }
+    }
+
+    fn of_basic_type(&mut self, name: &str, schema: &Value) -> Vec<Value> {
+        // The seed differs from field to field, and fits into any integer type.
+        let seed = self.visits % 100 + 1;
         match name {
             "boolean" => vec![json!(false), json!(true)],
-            "integer" => self.integers(schema, number),
-            "number" => vec![json!(f64::from(number) + 0.5), json!(-0.25)],
+            "integer" => self.integers(schema, seed),
+            "number" => vec![json!(f64::from(seed) + 0.5), json!(-0.25)],
             "string" => match schema["examples"].as_array() {
                 Some(examples) => examples.clone(),
-                None => vec![text(schema, number).into(), text(schema, number + 101).into()],
+                None => vec![string(schema, seed).into(), string(schema, seed + 101).into()],
             },
             "array" => self.arrays(schema),
             "object" => self.objects(schema),
@@ -100,118 +132,172 @@ impl Writer<'_> {
         }
     }
 
-    fn integers(&mut self, schema: &Value, number: u32) -> Vec<Value> {
-        let Some(Type::Integer { min, max }) = schema.as_object().map(types::integer) else {
+    /// Returns an ordinary integer near `seed`, the lowest one, and the highest one.
+    fn integers(&mut self, schema: &Value, seed: u32) -> Vec<Value> {
+        let Some(Type::Integer { mut min, mut max }) = schema.as_object().map(types::integer)
+        else {
             return Vec::new();
         };
-        let (min, max) = match schema["format"].as_str() {
-            // `usize` and `isize` have 32 bits in a module.
-            Some("uint") => (min, max.min(u32::MAX.into())),
-            Some("int") => (min.max(i32::MIN.into()), max.min(i32::MAX.into())),
-            _ => (min, max),
-        };
-        let (lowest, highest) = (min.max(i64::MIN.into()), max.min(u64::MAX.into()));
-        self.is_complete &= (lowest, highest) == (min, max);
-        let numbers = [i128::from(number).max(lowest).min(highest), lowest, highest];
-        numbers.into_iter().filter_map(serde_json::Number::from_i128).map(Value::Number).collect()
+        // `usize` and `isize` have 32 bits in a module.
+        if schema["format"] == "uint" {
+            max = max.min(u32::MAX.into());
+        } else if schema["format"] == "int" {
+            min = min.max(i32::MIN.into());
+            max = max.min(i32::MAX.into());
+        }
+        // A `Value` holds only 64 bits, so the bounds of a wider integer cannot be tried.
+        let lowest = min.max(i64::MIN.into());
+        let highest = max.min(u64::MAX.into());
+        if lowest != min || highest != max {
+            self.is_complete = false;
+        }
+        let ordinary = i128::from(seed).max(lowest).min(highest);
+        let numbers = [ordinary, lowest, highest].into_iter();
+        numbers.filter_map(serde_json::Number::from_i128).map(Value::Number).collect()
     }
 
     fn arrays(&mut self, schema: &Value) -> Vec<Value> {
-        if let Some(items) = schema["prefixItems"].as_array() {
-            let items: Vec<_> = items.iter().map(|item| self.examples(item)).collect();
-            return self.vary(&items).into_iter().map(Value::Array).collect();
+        if let Some(tuple_items) = schema["prefixItems"].as_array() {
+            let choices: Vec<_> = tuple_items.iter().map(|item| self.examples(item)).collect();
+            return self.combine(&choices).into_iter().map(Value::Array).collect();
         }
         let shortest = length(schema, "minItems").unwrap_or(0);
         let longest = length(schema, "maxItems").unwrap_or(LENGTH_MAX);
-        let items = self.examples(&schema["items"]);
-        let of_length = |length: usize| items.iter().cycle().take(length).cloned().collect();
-        let others = [of_length(shortest), of_length((shortest + 2).min(longest))];
-        // A list of lists with a fixed length would grow with each level.
+        let item_examples = self.examples(&schema["items"]);
+        // Nested lists with a fixed length multiply the size of an example, so they count as more work.
         self.visits += shortest as u32 * 4;
-        let repeated = |item: &Value| Value::Array(vec![item.clone(); shortest.max(1)]);
-        items.iter().map(repeated).chain(others).collect()
+
+        // Each example of the item gets a list of its own.
+        let mut lists = Vec::new();
+        for item in &item_examples {
+            lists.push(Value::Array(vec![item.clone(); shortest.max(1)]));
+        }
+        // The shortest list and a longer one have mixed items.
+        for list_length in [shortest, (shortest + 2).min(longest)] {
+            let mixed = item_examples.iter().cycle().take(list_length);
+            lists.push(Value::Array(mixed.cloned().collect()));
+        }
+        lists
     }
 
     fn objects(&mut self, schema: &Value) -> Vec<Value> {
-        let required = schema["required"].as_array();
-        let mut entries: Vec<Vec<Option<(String, Value)>>> = Vec::new();
-        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-            let is_required = required.into_iter().flatten().any(|required| required == name);
-            let values = self.examples(field).into_iter().map(|value| Some((name.clone(), value)));
-            entries.push(values.chain((!is_required).then_some(None)).collect());
+        let required = types::strings(&schema["required"]);
+        let mut fields = Vec::new();
+        for (name, field_schema) in entries(&schema["properties"]) {
+            let mut choices = self.field_choices(name, field_schema);
+            if !required.contains(name) {
+                choices.push(FieldChoice::absent(name));
+            }
+            fields.push(choices);
         }
-        let numbered = schema["patternProperties"].as_object().and_then(|it| it.values().next());
-        let others = numbered.or_else(|| schema.get("additionalProperties"));
-        if let Some(others) = others.filter(|others| **others != false) {
-            let names = schema.get("propertyNames").map(|names| self.examples(names));
-            let name = names.and_then(|names| Some(names.first()?.as_str()?.to_owned()));
-            let name = name.unwrap_or_else(|| if numbered.is_some() { "1" } else { "a" }.into());
-            let values = self.examples(others).into_iter().map(|it| Some((name.clone(), it)));
-            entries.push(values.chain([None]).collect());
+        if let Some(choices) = self.map_entry_choices(schema) {
+            fields.push(choices);
         }
-        let object = |entries: Vec<_>| Value::Object(entries.into_iter().flatten().collect());
-        self.vary(&entries).into_iter().map(object).collect()
+        self.combine(&fields).into_iter().map(object_of).collect()
     }
 
-    /// Returns the first value of each place, and then that row with each other value in turn.
-    fn vary<T: Clone>(&mut self, places: &[Vec<T>]) -> Vec<Vec<T>> {
-        let first: Option<Vec<T>> = places.iter().map(|values| values.first().cloned()).collect();
-        let Some(first) = first else { return Vec::new() };
-        let mut rows = vec![first];
-        for (at, values) in places.iter().enumerate() {
-            for value in &values[1..] {
-                if rows.len() == EXAMPLES_MAX {
+    fn field_choices(&mut self, name: &str, schema: &Value) -> Vec<FieldChoice> {
+        let values = self.examples(schema).into_iter();
+        values.map(|value| FieldChoice { name: name.to_owned(), value: Some(value) }).collect()
+    }
+
+    /// Returns the choices for one further entry, if an object can have keys besides its fields.
+    fn map_entry_choices(&mut self, schema: &Value) -> Option<Vec<FieldChoice>> {
+        // schemars describes a map with integer keys by a pattern.
+        let by_pattern = entries(&schema["patternProperties"]).next().map(|(_, value)| value);
+        let value_schema = by_pattern.or_else(|| schema.get("additionalProperties"))?;
+        if value_schema == false {
+            return None;
+        }
+        let key_examples = match schema.get("propertyNames") {
+            Some(key_schema) => self.examples(key_schema),
+            None => Vec::new(),
+        };
+        let default_key = if by_pattern.is_some() { "1" } else { "a" };
+        let key = key_examples.first().and_then(Value::as_str).unwrap_or(default_key);
+        let mut choices = self.field_choices(key, value_schema);
+        choices.push(FieldChoice::absent(key));
+        Some(choices)
+    }
+
+    /// Picks one choice for each slot, such as each field of an object. The first combination has the
+    /// first choice everywhere. Each further combination differs from it in one slot.
+    ///
+    /// For example, `[[a, b], [1, 2]]` gives `[a, 1]`, `[b, 1]` and `[a, 2]`.
+    fn combine<T: Clone>(&mut self, slots: &[Vec<T>]) -> Vec<Vec<T>> {
+        if slots.iter().any(Vec::is_empty) {
+            return Vec::new();
+        }
+        let first: Vec<T> = slots.iter().map(|choices| choices[0].clone()).collect();
+        let mut combinations = vec![first];
+        for (slot, choices) in slots.iter().enumerate() {
+            for choice in &choices[1..] {
+                if combinations.len() == EXAMPLES_MAX {
                     self.is_complete = false;
-                    return rows;
+                    return combinations;
                 }
-                let mut row = rows[0].clone();
-                row[at] = value.clone();
-                rows.push(row);
+                let mut combination = combinations[0].clone();
+                combination[slot] = choice.clone();
+                combinations.push(combination);
             }
         }
-        rows
+        combinations
     }
 }
 
-/// Joins the parts of a value with flattened fields.
-fn flatten(mut parts: Vec<Value>) -> Value {
+fn object_of(fields: Vec<FieldChoice>) -> Value {
+    let mut object = Map::new();
+    for field in fields {
+        if let Some(value) = field.value {
+            object.insert(field.name, value);
+        }
+    }
+    Value::Object(object)
+}
+
+/// Joins the parts of one value, as `#[serde(flatten)]` does.
+fn join_parts(mut parts: Vec<Value>) -> Value {
     if parts.len() == 1 || !parts.iter().any(Value::is_object) {
         return parts.swap_remove(0);
     }
     let fields = parts.into_iter().flat_map(|part| match part {
         Value::Object(fields) => fields,
+        // A flattened variant without content becomes a field with the value null.
         Value::String(variant) => Map::from_iter([(variant, Value::Null)]),
         _ => Map::new(),
     });
     Value::Object(fields.collect())
 }
 
+/// Reads a keyword such as `minItems`, and caps it at [`LENGTH_MAX`].
 fn length(schema: &Value, keyword: &str) -> Option<usize> {
     schema[keyword].as_u64().map(|length| length.min(LENGTH_MAX as u64) as usize)
 }
 
-/// Returns a string in the format of the schema. `number` is below 256.
-fn text(schema: &Value, number: u32) -> String {
-    let date = format!("{}-01-02", 2000 + number);
-    let time = format!("03:{:02}:{:02}", number / 60, number % 60);
+/// Returns a string in the format of the schema. Each `seed` below 256 gives a different one.
+fn string(schema: &Value, seed: u32) -> String {
+    let date = format!("{}-01-02", 2000 + seed);
+    let time = format!("03:{:02}:{:02}", seed / 60, seed % 60);
     match schema["format"].as_str().unwrap_or_default() {
-        "uuid" => format!("00000000-0000-4000-8000-{number:012}"),
+        "uuid" => format!("00000000-0000-4000-8000-{seed:012}"),
         "date" => date,
         "date-time" => format!("{date}T{time}Z"),
         "partial-date-time" => format!("{date}T{time}"),
         "time" | "partial-time" => time,
-        "duration" => format!("PT{number}S"),
-        "ip" | "ipv4" => format!("192.0.2.{number}"),
-        "ipv6" => format!("::{number}"),
-        "uri" => format!("https://example.org/{number}"),
-        "email" => format!("{number}@example.org"),
-        // Decimal numbers have a pattern.
-        _ if schema.get("pattern").is_some() => number.to_string(),
+        "duration" => format!("PT{seed}S"),
+        "ip" | "ipv4" => format!("192.0.2.{seed}"),
+        "ipv6" => format!("::{seed}"),
+        "uri" => format!("https://example.org/{seed}"),
+        "email" => format!("{seed}@example.org"),
+        // A string with a pattern is usually a decimal number.
+        _ if schema.get("pattern").is_some() => seed.to_string(),
         _ => {
             let shortest = length(schema, "minLength").unwrap_or(0);
-            let text = format!("{:a>shortest$}", format!("a{number}"));
             let longest = length(schema, "maxLength").unwrap_or(LENGTH_MAX);
-            text[text.len().saturating_sub(longest)..].to_owned()
+            let word = format!("a{seed}");
+            let padded = format!("{word:a>shortest$}");
+            // Keep the end, which has the seed.
+            padded[padded.len().saturating_sub(longest)..].to_owned()
         }
     }
 }

@@ -1,107 +1,142 @@
-//! Changes that other services, and other partitions of the same service, notice.
+//! Finds the changes that other services, and other partitions of the same service, notice.
+//!
+//! Modules talk to each other by messages. A message waits in an *outbox* of its sender until the
+//! receiver takes it. Commands, queries and messages can have a *partition key*, the field whose value
+//! chooses the partition that gets them.
 
-use super::comparison::{Comparison, Problem, breaks};
-use super::{Change, Changes, Impact, note};
-use crate::{Kind, Schema, types};
+use super::comparison::{Comparison, Reader};
+use super::{Change, Changes, Finding};
+use crate::payload_kind::{CALL_KINDS, kind_name};
+use crate::{MessageType, Schema, types};
 
-/// The start of the name of an outbox whose messages stay in the service.
+/// Start of the name of an outbox whose messages go to the partitions of the module's own service.
 const OWN_SERVICE: &str = "self/";
 
-/// A module must take all messages that it took before, because they may wait in an outbox for any time.
-pub(super) fn messages(old: &Schema, new: &Schema, changes: &mut Changes) {
-    let (up, down) = (Comparison::new(old, new, true), Comparison::new(new, old, true));
-    for (name, was) in &old.messages {
-        let Some(is) = new.messages.get(name) else {
-            changes.add("message", name, breaks("is gone"));
+/// Compares the messages that a module accepts, and those that it sends to other services.
+pub(super) fn compare_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
+    // The module must take all messages that it took before, because they may wait in an outbox for
+    // any time.
+    let to_new_module = Comparison::new(old, new, Reader::Module);
+    for (name, old_message) in &old.messages {
+        let Some(new_message) = new.messages.get(name) else {
+            changes.add("message", name, Finding::breaks("is gone"));
             continue;
         };
-        changes.add("message", name, up.problem(&was.ty, &is.ty));
-        for sender in was.senders.iter().filter(|sender| !is.senders.contains(sender)) {
-            changes.add("message", name, breaks(format!("is no longer accepted from {sender}")));
+        changes.add("message", name, to_new_module.check(&old_message.ty, &new_message.ty));
+        for sender in &old_message.senders {
+            if !new_message.senders.contains(sender) {
+                let text = format!("is no longer accepted from {sender}");
+                changes.add("message", name, Finding::breaks(text));
+            }
         }
     }
-    for (name, is) in new.outboxes.iter().filter(|(name, _)| !name.starts_with(OWN_SERVICE)) {
-        let Some(was) = old.outboxes.get(name) else { continue };
-        // The receiver is unknown here, and may be prepared already.
-        let problem = down.problem(&is.ty, &was.ty);
-        if problem.or_else(|| key_change(was.key.as_deref(), is.key.as_deref())).is_some() {
-            let text = "has another type or key, so deploy its receiver first";
-            changes.add("outbox", name, note(Impact::MayBreak, text));
+
+    // The schema of the receiving service is unknown here, so the old outbox stands in for it. The
+    // receiver may already be prepared, so a difference is only a warning.
+    let to_receiver = Comparison::new(new, old, Reader::Module);
+    for (name, new_message) in &new.outboxes {
+        if name.starts_with(OWN_SERVICE) {
+            continue;
+        }
+        let Some(old_message) = old.outboxes.get(name) else { continue };
+        let has_new_type = to_receiver.check(&new_message.ty, &old_message.ty).is_some();
+        if has_new_type || new_message.key != old_message.key {
+            let text = "has a different type or key, so deploy its receiver first";
+            changes.add("outbox", name, Finding::may_break(text));
         }
     }
 }
 
 impl Schema {
-    /// Returns the name of a message that the module sends to itself, but not by the key of its handler.
+    /// Returns the name of a message that the module sends to its own service, but with a different
+    /// partition key from the one that the message's handler declares.
     pub fn misrouted_message(&self) -> Option<&str> {
-        let mut keyed = self.messages.iter().filter(|(_, handler)| handler.key.is_some());
-        let (name, _) = keyed.find(|(name, handler)| {
-            self.outboxes
-                .get(&format!("{OWN_SERVICE}{name}"))
-                .is_some_and(|it| it.key != handler.key)
-        })?;
-        Some(name)
+        for (name, accepted) in &self.messages {
+            let Some(sent) = self.own_outbox(name) else { continue };
+            if accepted.key.is_some() && sent.key != accepted.key {
+                return Some(name);
+            }
+        }
+        None
     }
 
-    /// Returns the keys that `new` changes. The data of a partition is where the old ones have led.
+    /// Returns the partition keys that `new` changes. Each change breaks a service with partitions,
+    /// because its data stays in the partitions that the old keys have chosen.
     pub fn key_changes(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
-        for kind in [Kind::Command, Kind::Query] {
-            let noun = kind.name();
-            let [was, is] = [self, new].map(|schema| types::key_path(&schema.document[noun]));
-            changes.add(noun, "", key_change(was.as_deref(), is.as_deref()));
-            let operations = new.operations(kind.of(new));
-            for was in self.operations(kind.of(self)) {
-                let Some(is) = operations.iter().find(|is| is.has_name(was.name)) else { continue };
-                let problem = key_change(was.variant.key.as_deref(), is.variant.key.as_deref());
-                changes.add(noun, was.name, problem);
+        for kind in CALL_KINDS {
+            let noun = kind_name(kind);
+            let old_key = types::key_path(self.payload_schema(kind));
+            let new_key = types::key_path(new.payload_schema(kind));
+            changes.add(noun, "", compare_keys(old_key.as_deref(), new_key.as_deref()));
+
+            let new_functions = new.operations_of(kind);
+            for old_function in self.operations_of(kind) {
+                let name = old_function.name;
+                let successor = new_functions.iter().find(|function| function.has_name(name));
+                let Some(new_function) = successor else { continue };
+                let old_key = old_function.variant.key.as_deref();
+                let new_key = new_function.variant.key.as_deref();
+                changes.add(noun, name, compare_keys(old_key, new_key));
             }
         }
-        for (name, was) in &self.messages {
-            if let Some(is) = new.messages.get(name) {
-                changes.add("message", name, key_change(was.key.as_deref(), is.key.as_deref()));
+        for (name, old_message) in &self.messages {
+            if let Some(new_message) = new.messages.get(name) {
+                changes.add("message", name, compare_message_keys(old_message, new_message));
             }
         }
-        for (name, was) in self.outboxes.iter().filter(|(name, _)| name.starts_with(OWN_SERVICE)) {
-            if let Some(is) = new.outboxes.get(name) {
-                changes.add("outbox", name, key_change(was.key.as_deref(), is.key.as_deref()));
+        for (name, old_message) in &self.outboxes {
+            if name.starts_with(OWN_SERVICE)
+                && let Some(new_message) = new.outboxes.get(name)
+            {
+                changes.add("outbox", name, compare_message_keys(old_message, new_message));
             }
         }
-        changes.0
+        changes.list
     }
 
-    /// Returns the changes to `new` that matter only with several partitions, where both versions run during a
-    /// deployment.
+    /// Returns the changes to `new` that matter only with several partitions. During a deployment,
+    /// some of them run the new module and others still run the old one.
     pub fn changes_for_partitions(&self, new: &Self) -> Vec<Change> {
-        let mut changes = Changes(self.key_changes(new));
-        let down = Comparison::new(new, self, true);
-        for (name, was) in &self.messages {
-            // A message with a new name only waits until its receiver knows it. A new field would be dropped.
-            let outbox = format!("{OWN_SERVICE}{name}");
-            let problem = new.outboxes.get(&outbox).and_then(|is| down.problem(&is.ty, &was.ty));
-            let problem = problem.map(|Problem { impact, text }| Problem {
-                impact,
-                text: format!("at a partition that still has the active module: {text}"),
-            });
-            changes.add("outbox", &outbox, problem);
+        let mut changes = Changes { list: self.key_changes(new) };
+        // A message with a new name is harmless, because it waits until its receiver knows it. But
+        // the old module would drop a new field of a known message.
+        let to_old_module = Comparison::new(new, self, Reader::Module);
+        for (name, accepted) in &self.messages {
+            let Some(sent) = new.own_outbox(name) else { continue };
+            if let Some(finding) = to_old_module.check(&sent.ty, &accepted.ty) {
+                let prefix = "at a partition that still has the active module: ";
+                changes.add("outbox", &format!("{OWN_SERVICE}{name}"), finding.with_prefix(prefix));
+            }
         }
-        changes.0
+        changes.list
+    }
+
+    /// Returns the type with which the module sends a message to its own service.
+    fn own_outbox(&self, message_name: &str) -> Option<&MessageType> {
+        self.outboxes.get(&format!("{OWN_SERVICE}{message_name}"))
     }
 }
 
-fn key_change(was: Option<&[String]>, is: Option<&[String]>) -> Option<Problem> {
+fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding> {
+    compare_keys(old.key.as_deref(), new.key.as_deref())
+}
+
+/// Compares two field paths to a partition key.
+fn compare_keys(old: Option<&[String]>, new: Option<&[String]>) -> Option<Finding> {
     let show = |path: &[String]| match path {
         [] => "its whole value".to_owned(),
         path => format!("`{}`", path.join(".")),
     };
-    match (was, is) {
-        (None, Some(is)) => breaks(format!("had no key, and now has {}", show(is))),
-        (Some(was), None) => breaks(format!("no longer has {} as its key", show(was))),
-        (Some(was), Some(is)) if was != is => {
-            breaks(format!("has {} as its key instead of {}", show(is), show(was)))
+    let text = match (old, new) {
+        (None, Some(new)) => format!("had no key, and now has {}", show(new)),
+        (Some(old), None) => format!("no longer has {} as its key", show(old)),
+        (Some(old), Some(new)) if old != new => {
+            format!("has {} as its key instead of {}", show(new), show(old))
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(Finding::breaks(text))
 }
 
 #[cfg(test)]
@@ -116,9 +151,13 @@ mod tests {
         let fields = json!({
             "type": "object", "properties": { "from": text, "to": text }, "required": ["from", "to"],
         });
-        let function = |name: &str| json!({ "type": "object", "properties": { name: fields }, "required": [name] });
-        let (mut transfer, mut credit) = (function("transfer"), fields.clone());
+        let function = |name: &str| {
+            let properties = json!({ name: fields });
+            json!({ "type": "object", "properties": properties, "required": [name] })
+        };
+        let mut transfer = function("transfer");
         transfer["x-key"] = json!(["from"]);
+        let mut credit = fields.clone();
         credit["x-key"] = json!(["to"]);
         credit["x-from"] = json!(["self", "orders"]);
         json!({
@@ -129,24 +168,40 @@ mod tests {
         })
     }
 
-    /// Sets a property of the schema. Returns the changes for any service, and those for partitions.
-    fn changes(object: &str, property: &str, value: Value) -> [String; 2] {
+    /// The changes as words with single spaces between them.
+    #[derive(Debug)]
+    struct Report {
+        for_any_service: String,
+        for_partitions: String,
+    }
+
+    /// Sets a property of the object at a JSON pointer in the schema of the bank, and reports the changes.
+    fn changes(object: &str, property: &str, value: Value) -> Report {
         let mut changed = bank();
         changed.pointer_mut(object).expect("the schema has the object")[property] = value;
-        let [old, new] = [bank(), changed]
-            .map(|json| Schema::parse(json.to_string().as_bytes()).expect("it is a schema"));
+        let old = parse(&bank());
+        let new = parse(&changed);
         let interface = |schema| Interface { codec: "json", schema: Some(schema), converter: None };
-        [interface(&old).changes_to(&interface(&new)), old.changes_for_partitions(&new)].map(
-            |all| {
-                let text = all.iter().map(|change| format!("{change} ")).collect::<String>();
-                text.split_whitespace().collect::<Vec<_>>().join(" ")
-            },
-        )
+        Report {
+            for_any_service: words(&interface(&old).changes_to(&interface(&new))),
+            for_partitions: words(&old.changes_for_partitions(&new)),
+        }
+    }
+
+    fn parse(document: &Value) -> Schema {
+        Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
+    }
+
+    fn words(changes: &[Change]) -> String {
+        let lines: Vec<String> = changes.iter().map(Change::to_string).collect();
+        let words: Vec<&str> = lines.iter().flat_map(|line| line.split_whitespace()).collect();
+        words.join(" ")
     }
 
     #[test]
     fn key_may_change_only_without_partitions() {
-        let (transfer, note) = ("/command/oneOf/0", "/command/oneOf/1");
+        let transfer = "/command/oneOf/0";
+        let note = "/command/oneOf/1";
         for (object, key, expected) in [
             (transfer, json!(["from"]), ""),
             (
@@ -168,7 +223,9 @@ mod tests {
                 "breaks outbox self/credit has `from` as its key instead of `to`",
             ),
         ] {
-            assert_eq!(changes(object, "x-key", key), ["", expected]);
+            let report = changes(object, "x-key", key);
+            assert_eq!(report.for_any_service, "");
+            assert_eq!(report.for_partitions, expected);
         }
     }
 
@@ -181,34 +238,33 @@ mod tests {
         ] {
             let mut bank = bank();
             bank["outboxes"]["self"]["credit"]["x-key"] = key;
-            let schema = Schema::parse(bank.to_string().as_bytes()).expect("it is a schema");
-            assert_eq!(schema.misrouted_message(), name);
+            assert_eq!(parse(&bank).misrouted_message(), name);
         }
     }
 
     #[test]
     fn messages_that_were_accepted_stay_accepted() {
-        let first = |object, property, value| changes(object, property, value)[0].clone();
-        assert_eq!(first("", "messages", json!({})), "breaks message credit is gone");
+        let reported = |object, property, value| changes(object, property, value).for_any_service;
+        assert_eq!(reported("", "messages", json!({})), "breaks message credit is gone");
         assert_eq!(
-            first("/messages/credit", "x-from", json!(["self", "shop"])),
+            reported("/messages/credit", "x-from", json!(["self", "shop"])),
             "breaks message credit is no longer accepted from orders"
         );
-        let number = first("/messages/credit/properties", "to", json!({ "type": "integer" }));
+        let number = reported("/messages/credit/properties", "to", json!({ "type": "integer" }));
         assert!(number.starts_with("breaks message credit field `to`"), "{number}");
         let optional = changes("/messages/credit/properties", "memo", json!({ "type": "string" }));
-        assert_eq!(optional, ["", ""]);
+        assert_eq!(optional.for_any_service, "");
+        assert_eq!(optional.for_partitions, "");
     }
 
     #[test]
     fn new_field_is_sent_only_to_receivers_that_know_it() {
         let memo = || json!({ "type": "string" });
-        let [any, partitions] = changes("/outboxes/self/credit/properties", "memo", memo());
-        assert!(
-            any.is_empty() && partitions.starts_with("breaks outbox self/credit"),
-            "{partitions}"
-        );
-        let [any, partitions] = changes("/outboxes/audit/credit/properties", "memo", memo());
-        assert!(partitions.is_empty() && any.starts_with("may break outbox audit/credit"), "{any}");
+        let own = changes("/outboxes/self/credit/properties", "memo", memo());
+        assert_eq!(own.for_any_service, "");
+        assert!(own.for_partitions.starts_with("breaks outbox self/credit"), "{own:?}");
+        let audit = changes("/outboxes/audit/credit/properties", "memo", memo());
+        assert!(audit.for_any_service.starts_with("may break outbox audit/credit"), "{audit:?}");
+        assert_eq!(audit.for_partitions, "");
     }
 }

@@ -1,18 +1,23 @@
-//! Tries examples of a payload on the code of both modules.
+//! Runs examples of a payload through the code of two versions of a module.
 //!
-//! A schema has neither the aliases of serde nor the order of variants and fields, on which Postcard
-//! depends. The conversions of the modules know both.
+//! A schema lacks two things: the aliases of serde, and the order of variants and fields, on which
+//! Postcard depends. The functions with which a module converts its payloads from and to JSON know
+//! both. So the sender's code writes each example, and the receiver's code reads it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde_json::Value;
+use quorate_core::module::PayloadKind;
+use serde_json::{Map, Value};
 
-use super::Direction;
+use super::direction::Direction;
 use super::examples::Examples;
-use crate::{Field, Kind, Schema, Type, types};
+use crate::payload_kind::is_sent_by_client;
+use crate::{Field, Schema, Type, function_name};
 
-/// Characters of an example in a message.
+/// Most characters of an example that a message shows.
 const SHOWN_CHARS_MAX: usize = 120;
+/// Deepest nesting of unions that is followed. The limit stops a type that is its own variant.
+const NESTED_UNIONS_MAX: usize = 4;
 
 /// The conversions of a module between payloads and JSON. An error is the module's reason.
 pub trait Converter {
@@ -20,86 +25,140 @@ pub trait Converter {
     ///
     /// # Errors
     /// The module refuses the JSON.
-    fn encode(&self, kind: Kind, json: &[u8]) -> Result<Vec<u8>, String>;
+    fn encode(&self, kind: PayloadKind, json: &[u8]) -> Result<Vec<u8>, String>;
 
     /// Calls `quorate_payload_to_json`.
     ///
     /// # Errors
     /// The module refuses the payload.
-    fn decode(&self, kind: Kind, payload: &[u8]) -> Result<Vec<u8>, String>;
+    fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String>;
 }
 
-/// The receiver's treatment of examples that the sender may send.
+/// How the receiver has treated the examples of one type. Each description is that of the first
+/// example that had the problem.
 #[derive(Debug, Default)]
 pub(super) struct Trial {
     /// Number of examples that the sender's own code accepts. The others prove nothing.
     pub(super) tried: usize,
-    /// The examples that were tried cover the type.
+    /// True if the tried examples cover the whole type.
     pub(super) is_complete: bool,
-    /// The receiver's name for the variant.
-    pub(super) name: Option<String>,
+    /// The receiver's name for the variant. It differs from the sender's name after a renaming.
+    pub(super) received_name: Option<String>,
     /// The receiver's reason for refusing the JSON of an example.
     pub(super) refusal: Option<String>,
-    /// Describes an example whose bytes mean something else to the receiver.
+    /// Describes an example whose bytes in the binary codec mean something else to the receiver.
     pub(super) misreading: Option<String>,
     /// Describes two examples that the receiver cannot tell apart.
     pub(super) loss: Option<String>,
-    /// The receiver's schema does not allow an example, even with the receiver's names.
+    /// True if the receiver's schema does not allow an example, even with the receiver's names.
     pub(super) exceeds_schema: bool,
 }
 
-impl Direction<'_> {
-    /// Tries examples of `sent`, a JSON Schema of the sender. Tries nothing without the code.
-    pub(super) fn trial(&self, kind: Kind, sent: &Value) -> Trial {
-        let Some((sender, receiver)) = self.converters else { return Trial::default() };
-        let examples = Examples::of(sent, &self.sender.document["$defs"]);
-        let mut trial = Trial { is_complete: examples.is_complete, ..Trial::default() };
-        let read = |json: &[u8]| receiver.decode(kind, &receiver.encode(kind, json)?);
-        // The sender's JSON for each JSON of the receiver.
+/// An example as the sender's code writes it.
+struct Written {
+    payload: Vec<u8>,
+    /// Unlike the example itself, this JSON has all the fields that have a default.
+    json: Vec<u8>,
+}
+
+impl Trial {
+    /// Tries examples of `sent`, a JSON Schema of the sender. Without the code of both versions,
+    /// nothing is tried.
+    pub(super) fn run(direction: &Direction<'_>, kind: PayloadKind, sent: &Value) -> Self {
+        let (Some(sender), Some(receiver)) = (direction.sender_code, direction.receiver_code)
+        else {
+            return Self::default();
+        };
+        let examples = Examples::of(sent, &direction.sender.document["$defs"]);
+        let mut trial = Self { is_complete: examples.is_complete, ..Self::default() };
+        // For each JSON that the receiver has understood, the first JSON of the sender that led to it.
         let mut origins = BTreeMap::new();
         for example in &examples.values {
             let example = example.to_string().into_bytes();
-            let written = sender.encode(kind, &example);
-            let Ok((json, payload)) = written.and_then(|it| Ok((sender.decode(kind, &it)?, it)))
-            else {
+            let Ok(written) = write(sender, kind, &example) else {
                 trial.is_complete = false;
                 continue;
             };
             trial.tried += 1;
-            // Clients with JSON may leave out fields, which the sender's code would fill in.
-            let meant = if kind.is_sent_by_client() { read(&example) } else { Ok(Vec::new()) };
-            let meant = meant.and_then(|_| read(&json));
-            if self.is_binary {
-                let got = receiver.decode(kind, &payload);
-                if got.as_ref().ok() != meant.as_ref().ok() {
-                    let got = got.map_or_else(|_| "cannot be read".to_owned(), |it| read_as(&it));
-                    let text = || format!("has another encoding: {} {got}", shown(&json));
-                    trial.misreading.get_or_insert_with(text);
+
+            let understood = read_example(receiver, kind, &example, &written);
+            if direction.is_binary {
+                let from_bytes = receiver.decode(kind, &written.payload).ok();
+                let from_json = understood.as_deref().ok();
+                if from_bytes.as_deref() != from_json {
+                    trial.note_misreading(&written.json, from_bytes.as_deref());
                 }
             }
-            match meant {
-                Err(reason) => trial.refusal = trial.refusal.or(Some(reason)),
-                Ok(meant) => {
-                    let value = serde_json::from_slice(&meant).unwrap_or_default();
-                    trial.name = trial.name.or_else(|| name_of_variant(&value));
-                    trial.exceeds_schema |=
-                        !self.receiver.allows(kind.of(self.receiver), &value, 0);
-                    let origin = origins.entry(meant).or_insert_with(|| json.clone());
-                    if *origin != json && trial.loss.is_none() {
-                        let (one, other) = (shown(origin), shown(&json));
-                        trial.loss = Some(format!("cannot tell {one} from {other}"));
+            match understood {
+                Ok(json) => {
+                    trial.note_understood(direction.receiver, kind, &json);
+                    let origin = origins.entry(json).or_insert_with(|| written.json.clone());
+                    if *origin != written.json {
+                        trial.note_loss(origin, &written.json);
                     }
                 }
+                Err(reason) if trial.refusal.is_none() => trial.refusal = Some(reason),
+                Err(_) => {}
             }
         }
         trial
     }
+
+    /// `json` is an example as the receiver has understood it.
+    fn note_understood(&mut self, receiver: &Schema, kind: PayloadKind, json: &[u8]) {
+        if self.received_name.is_none() {
+            self.received_name = str::from_utf8(json).ok().and_then(function_name);
+        }
+        let value: Value = serde_json::from_slice(json).unwrap_or_default();
+        if !allows(receiver, receiver.payload_type(kind), &value) {
+            self.exceeds_schema = true;
+        }
+    }
+
+    /// `read` is the receiver's JSON for the bytes of `sent`, or `None` if it has refused them.
+    fn note_misreading(&mut self, sent: &[u8], read: Option<&[u8]>) {
+        if self.misreading.is_some() {
+            return;
+        }
+        let outcome = match read {
+            Some(json) => format!("is read as {}", shown(json)),
+            None => "cannot be read".to_owned(),
+        };
+        self.misreading = Some(format!("has a different encoding: {} {outcome}", shown(sent)));
+    }
+
+    fn note_loss(&mut self, first: &[u8], second: &[u8]) {
+        if self.loss.is_none() {
+            self.loss = Some(format!("cannot tell {} from {}", shown(first), shown(second)));
+        }
+    }
 }
 
-fn read_as(json: &[u8]) -> String {
-    format!("is read as {}", shown(json))
+fn write(sender: &dyn Converter, kind: PayloadKind, example: &[u8]) -> Result<Written, String> {
+    let payload = sender.encode(kind, example)?;
+    let json = sender.decode(kind, &payload)?;
+    Ok(Written { payload, json })
 }
 
+/// Gives the JSON of an example to the receiver. Returns what the receiver has understood, as JSON.
+fn read_example(
+    receiver: &dyn Converter,
+    kind: PayloadKind,
+    example: &[u8],
+    written: &Written,
+) -> Result<Vec<u8>, String> {
+    let read = |json: &[u8]| -> Result<Vec<u8>, String> {
+        let payload = receiver.encode(kind, json)?;
+        receiver.decode(kind, &payload)
+    };
+    // A client that sends JSON may leave out the fields that the sender's code fills in.
+    if is_sent_by_client(kind) {
+        read(example)?;
+    }
+    read(&written.json)
+}
+
+/// Shortens JSON for a message.
 fn shown(json: &[u8]) -> String {
     let json = String::from_utf8_lossy(json);
     match json.char_indices().nth(SHOWN_CHARS_MAX) {
@@ -108,75 +167,49 @@ fn shown(json: &[u8]) -> String {
     }
 }
 
-fn name_of_variant(value: &Value) -> Option<String> {
-    match value {
-        Value::String(name) => Some(name.clone()),
-        Value::Object(fields) if fields.len() == 1 => fields.keys().next().cloned(),
-        _ => None,
+/// Returns true if `value` has the type, and no unknown field.
+fn allows(schema: &Schema, ty: &Type, value: &Value) -> bool {
+    allows_within_unions(schema, ty, value, 0)
+}
+
+/// `unions` counts the enclosing unions since the last object or list.
+fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, unions: usize) -> bool {
+    match (schema.resolve(ty), value) {
+        (Type::OneOf(variants), _) => {
+            let mut types = variants.iter().map(|variant| &variant.ty);
+            unions < NESTED_UNIONS_MAX
+                && types.any(|ty| allows_within_unions(schema, ty, value, unions + 1))
+        }
+        (Type::Integer { min, max }, Value::Number(number)) => {
+            number.as_i128().is_some_and(|number| (*min..=*max).contains(&number))
+        }
+        (Type::Constant(constant), Value::String(string)) => constant == string,
+        (Type::List(item_type), Value::Array(items)) => {
+            items.iter().all(|item| allows(schema, item_type, item))
+        }
+        (Type::Tuple(item_types), Value::Array(items)) => {
+            item_types.len() == items.len()
+                && item_types.iter().zip(items).all(|(ty, item)| allows(schema, ty, item))
+        }
+        (Type::Map(value_type), Value::Object(object)) => {
+            object.values().all(|value| allows(schema, value_type, value))
+        }
+        (Type::Object(fields), Value::Object(object)) => allows_object(schema, fields, object),
+        (Type::Any, _)
+        | (Type::Null, Value::Null)
+        | (Type::Boolean, Value::Bool(_))
+        | (Type::Number, Value::Number(_))
+        | (Type::Text, Value::String(_)) => true,
+        _ => false,
     }
 }
 
-impl Schema {
-    /// Returns true if `value` has the type, and no unknown field. `unions` counts the unions since
-    /// the last object or list, because a type can be its own variant.
-    fn allows(&self, ty: &Type, value: &Value, unions: usize) -> bool {
-        let allows = |ty, value| self.allows(ty, value, 0);
-        match (self.resolve(ty), value) {
-            (Type::OneOf(variants), _) => {
-                unions < 4 && variants.iter().any(|it| self.allows(&it.ty, value, unions + 1))
-            }
-            (Type::Integer { min, max }, Value::Number(number)) => {
-                number.as_i128().is_some_and(|number| (*min..=*max).contains(&number))
-            }
-            (Type::Constant(constant), Value::String(text)) => constant == text,
-            (Type::List(item), Value::Array(values)) => values.iter().all(|it| allows(item, it)),
-            (Type::Tuple(items), Value::Array(values)) => {
-                items.len() == values.len() && items.iter().zip(values).all(|(a, b)| allows(a, b))
-            }
-            (Type::Map(item), Value::Object(values)) => values.values().all(|it| allows(item, it)),
-            (Type::Object(fields), Value::Object(values)) => {
-                let is_given = |it: &Field| !it.is_required || values.contains_key(&it.name);
-                let is_field = |(name, value): (&String, _)| {
-                    fields.iter().any(|field| field.name == *name && allows(&field.ty, value))
-                };
-                fields.iter().all(is_given) && values.iter().all(is_field)
-            }
-            (Type::Any, _)
-            | (Type::Null, Value::Null)
-            | (Type::Boolean, Value::Bool(_))
-            | (Type::Number, Value::Number(_))
-            | (Type::Text, Value::String(_)) => true,
-            _ => false,
-        }
+fn allows_object(schema: &Schema, fields: &[Field], object: &Map<String, Value>) -> bool {
+    let mut required = fields.iter().filter(|field| field.is_required);
+    if !required.all(|field| object.contains_key(&field.name)) {
+        return false;
     }
-
-    /// Returns a JSON Schema and the named types that it uses, without their descriptions.
-    pub(super) fn expanded(&self, schema: &Value) -> Vec<Value> {
-        fn strip(schema: &mut Value, references: &mut Vec<String>) {
-            match schema {
-                Value::Object(fields) => {
-                    fields.retain(|key, value| key != "description" || !value.is_string());
-                    fields.retain(|key, value| {
-                        !matches!(&**key, "x-users" | "x-visitors" | "x-clients")
-                            || !value.is_boolean()
-                    });
-                    references
-                        .extend(fields.get("$ref").and_then(Value::as_str).map(types::referred));
-                    fields.values_mut().for_each(|value| strip(value, references));
-                }
-                Value::Array(items) => items.iter_mut().for_each(|item| strip(item, references)),
-                _ => {}
-            }
-        }
-        let (mut schemas, mut seen) = (vec![schema.clone()], BTreeSet::new());
-        let mut done = 0;
-        while let Some(schema) = schemas.get_mut(done) {
-            let mut names = Vec::new();
-            strip(schema, &mut names);
-            names.retain(|name| seen.insert(name.clone()));
-            schemas.extend(names.iter().map(|name| self.document["$defs"][name].clone()));
-            done += 1;
-        }
-        schemas
-    }
+    object.iter().all(|(name, value)| {
+        fields.iter().any(|field| field.name == *name && allows(schema, &field.ty, value))
+    })
 }

@@ -1,80 +1,114 @@
-//! Finds schemas that no client can express. The generators rely on this to end.
+//! Refuses the schemas that no client can express.
+//!
+//! The generators rely on these checks. With a missing type they would panic, and with a type that
+//! contains itself directly they would never end.
 
 use std::collections::BTreeSet;
 
 use super::children;
-use super::merge::Merged;
 use crate::{Schema, Type};
 
-/// Nesting of types, once flattened parts are written out.
+/// Deepest nesting of types, once flattened parts are written out.
 const DEPTH_MAX: usize = 64;
-/// Types within one payload or named type, once flattened parts are written out.
+/// Most types within one payload or named type, once flattened parts are written out.
 const TYPES_MAX: usize = 50_000;
 
-impl Schema {
-    /// The error names the type and the remedy.
-    pub(super) fn check(&self) -> Result<(), String> {
-        let mut missing = None;
-        self.visit(&mut |place, ty| match ty {
-            Type::Named(name) if !self.types.contains_key(name) => {
-                missing =
-                    Some(format!("{place} refers to the type `{name}`, which does not exist"));
-            }
-            _ => {}
-        });
-        missing.map_or(Ok(()), Err)?;
-        for (name, definition) in &self.types {
-            if self.is_variant_of(name, &definition.ty, &mut BTreeSet::new()) {
-                return Err(format!(
-                    "the type `{name}` is its own variant; put the inner one into a field or a list"
-                ));
-            }
+/// Each check relies on those before it. An error names the type, and the remedy.
+pub(super) fn check(schema: &Schema) -> Result<(), String> {
+    check_references(schema)?;
+    check_cycles(schema)?;
+    check_sizes(schema)?;
+    check_error_codes(schema)?;
+    check_function_names(schema)
+}
+
+fn check_references(schema: &Schema) -> Result<(), String> {
+    let mut result = Ok(());
+    schema.visit(&mut |path, ty| {
+        if let Type::Named(name) = ty
+            && !schema.types.contains_key(name)
+        {
+            result = Err(format!("{path} refers to the type `{name}`, which does not exist"));
         }
-        for (place, ty) in self.roots() {
-            if !self.is_small(ty, 0, &mut 0) {
-                return Err(format!(
-                    "{place} is too complex, or flattens itself; use fewer #[serde(flatten)]"
-                ));
-            }
+    });
+    result
+}
+
+fn check_cycles(schema: &Schema) -> Result<(), String> {
+    for (name, definition) in &schema.types {
+        if leads_directly_to(schema, &definition.ty, name, &mut BTreeSet::new()) {
+            return Err(format!(
+                "the type `{name}` is its own variant; put the inner one into a field or a list"
+            ));
         }
-        let mut codes = BTreeSet::new();
-        if let Some(error) = self.errors.iter().find(|error| !codes.insert(error.code)) {
+    }
+    Ok(())
+}
+
+/// Returns true if `ty` leads to the type named `target` without an object or a list in between.
+fn leads_directly_to<'a>(
+    schema: &'a Schema,
+    ty: &'a Type,
+    target: &str,
+    visited: &mut BTreeSet<&'a str>,
+) -> bool {
+    match ty {
+        Type::Named(name) if name == target => true,
+        Type::Named(name) => {
+            let is_first_visit = visited.insert(name);
+            is_first_visit && leads_directly_to(schema, &schema.types[name].ty, target, visited)
+        }
+        Type::OneOf(_) | Type::All(_) => {
+            children(ty).into_iter().any(|child| leads_directly_to(schema, child, target, visited))
+        }
+        _ => false,
+    }
+}
+
+fn check_sizes(schema: &Schema) -> Result<(), String> {
+    for root in schema.roots() {
+        let mut count = 0;
+        if !is_within_limits(schema, root.ty, 0, &mut count) {
+            return Err(format!(
+                "{} is too complex, or flattens itself; use fewer #[serde(flatten)]",
+                root.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Walks through a type as a generator would, and adds each visited type to `count`.
+fn is_within_limits(schema: &Schema, ty: &Type, depth: usize, count: &mut usize) -> bool {
+    *count += 1;
+    if depth > DEPTH_MAX || *count > TYPES_MAX {
+        return false;
+    }
+    let mut is_small = |inner: &Type| is_within_limits(schema, inner, depth + 1, count);
+    if !matches!(ty, Type::All(_)) {
+        return children(ty).into_iter().all(is_small);
+    }
+    let Some(forms) = schema.try_merge(ty) else { return false };
+    forms.iter().all(|form| is_small(&form.ty) && form.other_keys.iter().all(&mut is_small))
+}
+
+fn check_error_codes(schema: &Schema) -> Result<(), String> {
+    let mut codes = BTreeSet::new();
+    for error in &schema.errors {
+        if !codes.insert(error.code) {
             return Err(format!("two errors have the code {}; change one", error.code));
         }
-        let mut names = self.commands().into_iter().chain(self.queries()).map(|it| it.name);
-        match names.find(|name| matches!(*name, "" | "." | "..")) {
-            Some(name) => Err(format!("a URL cannot have the name `{name}`; rename the variant")),
-            None => Ok(()),
-        }
     }
+    Ok(())
+}
 
-    /// Returns true if `ty` leads to the type `name` without an object or a list in between.
-    fn is_variant_of<'a>(&'a self, name: &str, ty: &'a Type, seen: &mut BTreeSet<&'a str>) -> bool {
-        match ty {
-            Type::Named(other) => {
-                other == name
-                    || seen.insert(other) && self.is_variant_of(name, &self.types[other].ty, seen)
-            }
-            Type::OneOf(_) | Type::All(_) => {
-                children(ty).into_iter().any(|child| self.is_variant_of(name, child, seen))
-            }
-            _ => false,
+/// The name of a command or query becomes a segment of a URL's path.
+fn check_function_names(schema: &Schema) -> Result<(), String> {
+    for function in schema.commands().into_iter().chain(schema.queries()) {
+        let name = function.name;
+        if matches!(name, "" | "." | "..") {
+            return Err(format!("a URL cannot have the name `{name}`; rename the variant"));
         }
     }
-
-    fn is_small(&self, ty: &Type, depth: usize, count: &mut usize) -> bool {
-        *count += 1;
-        if depth > DEPTH_MAX || *count > TYPES_MAX {
-            return false;
-        }
-        let mut is_small = |ty: &Type| self.is_small(ty, depth + 1, count);
-        if !matches!(ty, Type::All(_)) {
-            return children(ty).into_iter().all(is_small);
-        }
-        self.try_merge(ty).is_some_and(|forms| {
-            forms
-                .iter()
-                .all(|Merged { ty, others }| is_small(ty) && others.iter().all(&mut is_small))
-        })
-    }
+    Ok(())
 }

@@ -1,82 +1,120 @@
-//! Writes out a type with flattened parts, as a union of plain objects.
+//! Writes out a type with flattened parts as a union of plain objects, which both languages can
+//! express.
+//!
+//! For example, a struct with the field `id` and a flattened enum with the variants `a` and `b` has
+//! two *forms*: `{id, a}` and `{id, b}`.
 
 use crate::{Field, Schema, Type};
 
-/// Forms of one type. Each flattened enum multiplies them.
+/// Most forms of one type. Each flattened enum multiplies their number.
 const FORMS_MAX: usize = 1024;
 
-/// A plain object that a type with flattened parts can be. Each flattened variant gives another one.
+/// One form of a type with flattened parts.
 #[derive(Debug, Clone)]
-pub(super) struct Merged {
+pub(super) struct Form {
+    /// Usually an object. Never a name, a union or a type with flattened parts.
     pub(super) ty: Type,
-    /// Type of the keys that the object `ty` does not list.
-    pub(super) others: Option<Type>,
+    /// Type of the values under the keys that the object `ty` does not list.
+    pub(super) other_keys: Option<Type>,
+}
+
+impl Form {
+    fn plain(ty: Type) -> Self {
+        Self { ty, other_keys: None }
+    }
 }
 
 impl Schema {
-    /// Returns the forms of a type of a checked schema.
-    pub(super) fn merge(&self, ty: &Type) -> Vec<Merged> {
+    /// Returns the forms of a type. The schema must have passed [`check`](super::check::check).
+    pub(super) fn merge(&self, ty: &Type) -> Vec<Form> {
         self.try_merge(ty).unwrap_or_default()
     }
 
     /// Returns `None` if there are too many forms. No type may be its own variant.
-    pub(super) fn try_merge(&self, ty: &Type) -> Option<Vec<Merged>> {
-        let plain = |ty: &Type| vec![Merged { ty: ty.clone(), others: None }];
-        let mut forms = Vec::new();
+    pub(super) fn try_merge(&self, ty: &Type) -> Option<Vec<Form>> {
         match ty {
-            Type::Named(name) => return self.try_merge(&self.types.get(name)?.ty),
+            Type::Named(name) => self.try_merge(&self.types.get(name)?.ty),
             Type::OneOf(variants) => {
+                let mut forms = Vec::new();
                 for variant in variants {
                     forms.extend(self.try_merge(&variant.ty)?);
                 }
+                Some(forms)
             }
             Type::All(parts) => {
-                forms = plain(&Type::Any);
+                let mut forms = vec![Form::plain(Type::Any)];
                 for part in parts {
-                    let part = self.try_merge(part)?;
-                    if forms.len() * part.len() > FORMS_MAX {
+                    let part_forms = self.try_merge(part)?;
+                    if forms.len() * part_forms.len() > FORMS_MAX {
                         return None;
                     }
-                    let pairs = forms.iter().flat_map(|a| part.iter().map(move |b| (a, b)));
-                    forms = pairs.filter_map(|(a, b)| both(a, b)).collect();
+                    forms = join_all(&forms, &part_forms);
                 }
+                Some(forms)
             }
-            other => forms = plain(other),
+            other => Some(vec![Form::plain(other.clone())]),
         }
-        Some(forms)
     }
 }
 
-/// Returns the form that has the fields of both. `None` if no value can have them.
-fn both(a: &Merged, b: &Merged) -> Option<Merged> {
-    match (&a.ty, &b.ty) {
-        (Type::Any, _) => return Some(b.clone()),
-        (_, Type::Any) => return Some(a.clone()),
-        _ => {}
+/// Joins each of the `firsts` with each of the `seconds`, and skips the impossible pairs.
+fn join_all(firsts: &[Form], seconds: &[Form]) -> Vec<Form> {
+    let mut joined = Vec::new();
+    for first in firsts {
+        joined.extend(seconds.iter().filter_map(|second| join(first, second)));
     }
-    let (Some((mut fields, others)), Some((more, more_others))) = (content(a), content(b)) else {
-        // The second part only restricts the first one, as a range does.
-        return (content(a).is_none() && content(b).is_none()).then(|| a.clone());
-    };
-    for field in more {
-        match fields.iter_mut().find(|known| known.name == field.name) {
-            Some(known) => known.is_required |= field.is_required,
-            None => fields.push(field),
-        }
-    }
-    Some(Merged { ty: Type::Object(fields), others: others.or(more_others) })
+    joined
 }
 
-/// Returns the fields that serde writes for a flattened value, and the type of its other keys.
-fn content(form: &Merged) -> Option<(Vec<Field>, Option<Type>)> {
-    match &form.ty {
-        Type::Object(fields) => Some((fields.clone(), form.others.clone())),
-        Type::Map(value) => Some((Vec::new(), Some((**value).clone()))),
-        Type::Null => Some((Vec::new(), None)),
-        Type::Constant(name) => {
-            let name = name.clone();
-            Some((vec![Field { name, ty: Type::Null, is_required: true, description: None }], None))
-        }
+/// Returns the form that has the fields of both, or `None` if no value can be both.
+fn join(first: &Form, second: &Form) -> Option<Form> {
+    if first.ty == Type::Any {
+        return Some(second.clone());
+    }
+    if second.ty == Type::Any {
+        return Some(first.clone());
+    }
+    match (Flattened::of(first), Flattened::of(second)) {
+        (Some(first), Some(second)) => Some(first.join(second)),
+        // Neither is an object. The second part only restricts the first, as a range does.
+        (None, None) => Some(first.clone()),
         _ => None,
+    }
+}
+
+/// The entries that serde writes into the enclosing object for a flattened value.
+struct Flattened {
+    fields: Vec<Field>,
+    other_keys: Option<Type>,
+}
+
+impl Flattened {
+    /// Returns `None` for a type that serde cannot flatten, such as a number.
+    fn of(form: &Form) -> Option<Self> {
+        Some(match &form.ty {
+            Type::Object(fields) => {
+                Self { fields: fields.clone(), other_keys: form.other_keys.clone() }
+            }
+            Type::Map(value) => Self { fields: Vec::new(), other_keys: Some((**value).clone()) },
+            Type::Null => Self { fields: Vec::new(), other_keys: None },
+            // A variant without content becomes a field with the value null.
+            Type::Constant(name) => {
+                let name = name.clone();
+                let field = Field { name, ty: Type::Null, is_required: true, description: None };
+                Self { fields: vec![field], other_keys: None }
+            }
+            _ => return None,
+        })
+    }
+
+    fn join(self, other: Self) -> Form {
+        let mut fields = self.fields;
+        for field in other.fields {
+            match fields.iter_mut().find(|known| known.name == field.name) {
+                Some(known) => known.is_required |= field.is_required,
+                None => fields.push(field),
+            }
+        }
+        Form { ty: Type::Object(fields), other_keys: self.other_keys.or(other.other_keys) }
     }
 }

@@ -1,4 +1,7 @@
-//! Identifiers for the names of a module, which may be any text.
+//! Turns the names in a module, which may be any string, into identifiers that do not clash.
+//!
+//! A clash is always resolved by appending `_`. The name that is added first keeps its plain form, so
+//! the generators must keep their order from release to release.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +15,8 @@ pub(super) fn is_identifier(name: &str) -> bool {
 /// Returns `name` as an identifier, with `_` at its end if it is reserved.
 pub(super) fn identifier(name: &str, reserved: &[&str]) -> String {
     let name = name.replace(|char| !is_xid_continue(char), "_");
-    // Python changes names with two leading underscores within classes.
-    let name = name.strip_prefix("__").map_or(name.as_str(), |rest| rest.trim_start_matches('_'));
+    // Inside a class, Python mangles names with two leading underscores.
+    let name = if name.starts_with("__") { name.trim_start_matches('_') } else { name.as_str() };
     match name {
         "" | "_" => "unnamed".to_owned(),
         name if reserved.contains(&name) => format!("{name}_"),
@@ -22,38 +25,62 @@ pub(super) fn identifier(name: &str, reserved: &[&str]) -> String {
     }
 }
 
-/// The identifiers of one scope.
+/// The delimiters of a kind of comment or string.
+pub(super) struct Delimiters {
+    pub(super) start: &'static str,
+    pub(super) end: &'static str,
+}
+
+impl Delimiters {
+    /// If `code` begins with such a comment or string, returns the code after it.
+    fn skip<'a>(&self, code: &'a str) -> Option<&'a str> {
+        let (_, after) = code.strip_prefix(self.start)?.split_once(self.end)?;
+        Some(after)
+    }
+}
+
+/// The identifiers that are taken in one scope of a generated file.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Scope(pub(super) BTreeSet<String>);
+pub(super) struct Scope {
+    pub(super) taken: BTreeSet<String>,
+}
 
 impl Scope {
-    /// Returns the words of source code, without comments, strings and the members after a dot.
-    /// `comments` has the beginning and the end of each kind of comment and string.
-    pub(super) fn of_code(mut code: &str, comments: &[(&str, &str)]) -> Self {
-        let mut words = Self::default();
+    /// Returns a scope in which each word of `code` is taken. That covers all names that the code
+    /// declares or uses. Words between the `ignored` delimiters, and members after a dot, do not count.
+    pub(super) fn of_code(mut code: &str, ignored: &[Delimiters]) -> Self {
+        let mut scope = Self::default();
         let mut is_member = false;
         while let Some(first) = code.chars().next() {
-            let comment = comments
-                .iter()
-                .find_map(|(start, end)| Some(code.strip_prefix(start)?.split_once(end)?.1));
-            let (word, rest) = code.split_at(code.find(|it| !is_xid_continue(it)).unwrap_or(0));
-            if !word.is_empty() && !is_member {
-                words.insert(word);
+            let word_length = code.find(|char| !is_xid_continue(char)).unwrap_or(0);
+            // The spread operator is followed by a variable, not by a member.
+            let is_spread = code.starts_with("...");
+            if let Some(after) = ignored.iter().find_map(|delimiters| delimiters.skip(code)) {
+                code = after;
+            } else if word_length > 0 {
+                if !is_member {
+                    scope.reserve(&code[..word_length]);
+                }
+                code = &code[word_length..];
+            } else if is_spread {
+                code = &code["...".len()..];
+            } else {
+                code = &code[first.len_utf8()..];
             }
-            is_member = first == '.' && !code.starts_with("...");
-            let skipped = if code.starts_with("...") { 3 } else { first.len_utf8() };
-            code = comment.unwrap_or_else(|| if word.is_empty() { &code[skipped..] } else { rest });
+            is_member = first == '.' && !is_spread;
         }
-        words
+        scope
     }
 
-    pub(super) fn insert(&mut self, name: &str) {
-        self.0.insert(name.to_owned());
+    /// Marks a name as taken, whether or not it was free.
+    pub(super) fn reserve(&mut self, name: &str) {
+        self.taken.insert(name.to_owned());
     }
 
-    /// Adds `name`, with as many `_` at its end as make it new.
-    pub(super) fn add(&mut self, mut name: String) -> String {
-        while !self.0.insert(name.clone()) {
+    /// Takes `name`, with as many `_` at its end as make it unique, and returns the result.
+    pub(super) fn add(&mut self, name: impl Into<String>) -> String {
+        let mut name: String = name.into();
+        while !self.taken.insert(name.clone()) {
             name.push('_');
         }
         name

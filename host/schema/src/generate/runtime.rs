@@ -1,29 +1,76 @@
-//! Joins the parts of a runtime into one text, because a generated client is one file.
+//! Joins the source files of a runtime into one text, because a generated client is a single file.
 //!
-//! The parts in `typescript/` and `python/` are modules, so that linters and type checkers can read them where
-//! they are. Their imports and their lists of exports are paragraphs of their own, which are left out here.
+//! The files in `typescript/`, `react/` and `python/` are real modules, so that linters and type
+//! checkers can read them where they are. That gives them three rules:
+//!
+//! - Imports and lists of exports are paragraphs of their own, because these paragraphs are left out.
+//! - All files share one namespace with the module's types. In Python, a new top-level name must
+//!   begin with `_`, or it could rename a type that programs use.
+//! - Code that runs at the top level of a file may use only the files before it.
 
 use std::collections::BTreeSet;
 
-macro_rules! parts {
-    ($directory:literal: $($file:literal),+) => {
+macro_rules! sources {
+    ($directory:literal: $($file:literal),+ $(,)?) => {
         &[$(include_str!(concat!($directory, "/", $file))),+]
     };
 }
 
-// The top level of a part may use only earlier parts.
-const TYPESCRIPT: &[&str] = parts!("typescript":
-    "client.ts", "errors.ts", "link.ts", "retries.ts", "batching.ts", "live.ts", "streams.ts", "shapes.ts", "platform.ts",
-    "live-stream.ts", "dates.ts", "live-pages.ts", "store.ts", "work.ts", "partitions.ts",
-    "call-request.ts", "tokens.ts"
+const TYPESCRIPT: &[&str] = sources!("typescript":
+    "client.ts",
+    "errors.ts",
+    "link.ts",
+    "session.ts",
+    "transport.ts",
+    "retries.ts",
+    "batching.ts",
+    "call-request.ts",
+    "live.ts",
+    "live-stream.ts",
+    "live-request.ts",
+    "live-pages.ts",
+    "store.ts",
+    "streams.ts",
+    "shapes.ts",
+    "dates.ts",
+    "platform.ts",
+    "tls.ts",
+    "page-connections.ts",
+    "exit.ts",
+    "work.ts",
+    "job-attempt.ts",
+    "partitions.ts",
+    "tokens.ts",
 );
-const PYTHON: &[&str] = parts!("python":
-    "client.py", "errors.py", "link.py", "live.py", "streams.py", "shapes.py", "tls.py",
-    "sequences.py", "blocking_io.py", "async_io.py", "batching.py", "dates.py", "work.py", "partitions.py",
-    "tokens.py"
+const REACT: &[&str] = sources!("react": "hooks.ts");
+const PYTHON: &[&str] = sources!("python":
+    "client.py",
+    "errors.py",
+    "link.py",
+    "call.py",
+    "live.py",
+    "streams.py",
+    "shapes.py",
+    "tls.py",
+    "sequences.py",
+    "blocking_http.py",
+    "blocking_io.py",
+    "async_http.py",
+    "async_io.py",
+    "batching.py",
+    "dates.py",
+    "work.py",
+    "job_attempt.py",
+    "partitions.py",
+    "tokens.py",
 );
-const FUTURE: &str = "from __future__ import annotations";
+
+/// A paragraph that begins with one of these words is left out.
 const LEFT_OUT_OF_TYPESCRIPT: &[&str] = &["import ", "export {", "export type {"];
+const LEFT_OUT_OF_PYTHON: &[&str] = &["import ", "from "];
+
+/// Python demands that this import comes first.
+const FUTURE_IMPORT: &str = "from __future__ import annotations";
 
 pub(super) fn typescript() -> String {
     join(TYPESCRIPT, "\n\n", LEFT_OUT_OF_TYPESCRIPT)
@@ -31,43 +78,74 @@ pub(super) fn typescript() -> String {
 
 /// Returns the hooks, which follow the runtime for TypeScript.
 pub(super) fn react() -> String {
-    let hooks = join(parts!("react": "hooks.ts"), "", LEFT_OUT_OF_TYPESCRIPT);
+    let hooks = join(REACT, "\n\n", LEFT_OUT_OF_TYPESCRIPT);
     format!("\nimport * as React from \"react\";\n\n{hooks}")
 }
 
-/// Begins with the imports of all parts from the standard library, and with `imports` for the generated code.
-pub(super) fn python(imports: impl Iterator<Item = &'static str>) -> String {
-    let lines = PYTHON.iter().flat_map(|&part| part.lines()).chain(imports);
-    let (mut modules, mut others, mut types) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for line in lines.filter(|line| !line.starts_with("from .") && *line != FUTURE) {
+/// `further_imports` are the lines that the generated code needs.
+pub(super) fn python(further_imports: &[&str]) -> String {
+    let imports = python_imports(further_imports);
+    let code = join(PYTHON, "\n\n\n", LEFT_OUT_OF_PYTHON);
+    format!("{FUTURE_IMPORT}\n\n{imports}\n{code}")
+}
+
+/// Collects the imports of all files from the standard library, each once, and in the order of isort.
+fn python_imports(further_imports: &[&str]) -> String {
+    let mut lines = further_imports.to_vec();
+    for &source in PYTHON {
+        lines.extend(source.lines());
+    }
+
+    let mut module_imports = BTreeSet::new();
+    let mut name_imports = BTreeSet::new();
+    let mut typing_names: Vec<&str> = Vec::new();
+    for line in lines {
+        if line.starts_with("from .") || line == FUTURE_IMPORT {
+            continue;
+        }
         if let Some(names) = line.strip_prefix("from typing import ") {
-            types.extend(names.split(", ").map(|name| format!("    {name},\n")));
+            typing_names.extend(names.split(", "));
         } else if line.starts_with("import ") {
-            modules.insert(format!("{line}\n"));
+            module_imports.insert(line);
         } else if line.starts_with("from ") {
-            others.insert(format!("{line}\n"));
+            name_imports.insert(line);
         }
     }
-    // The order of isort: classes, and then functions.
-    types.sort_by_key(|name| (name.trim().starts_with(char::is_lowercase), name.to_lowercase()));
-    types.dedup();
-    let (imports, types) = (String::from_iter(modules.into_iter().chain(others)), types.concat());
-    let code = join(PYTHON, "\n\n\n", &["import ", "from "]);
-    format!("{FUTURE}\n\n{imports}from typing import (\n{types})\n\n{code}")
+    // Classes come before functions.
+    typing_names.sort_by_key(|name| (name.starts_with(char::is_lowercase), name.to_lowercase()));
+    typing_names.dedup();
+
+    let mut imports = String::new();
+    for line in module_imports.into_iter().chain(name_imports) {
+        imports += &format!("{line}\n");
+    }
+    imports += "from typing import (\n";
+    for name in typing_names {
+        imports += &format!("    {name},\n");
+    }
+    imports + ")\n"
 }
 
-fn join(parts: &[&str], separator: &str, left_out: &[&str]) -> String {
+fn join(sources: &[&str], separator: &str, left_out: &[&str]) -> String {
     let is_kept = |paragraph: &&str| !left_out.iter().any(|start| paragraph.starts_with(start));
-    let code =
-        |part: &&str| Vec::from_iter(part.trim_end().split("\n\n").filter(is_kept)).join("\n\n");
-    Vec::from_iter(parts.iter().map(code)).join(separator) + "\n"
+    let mut files = Vec::new();
+    for source in sources {
+        let paragraphs: Vec<&str> = source.trim_end().split("\n\n").filter(is_kept).collect();
+        files.push(paragraphs.join("\n\n"));
+    }
+    files.join(separator) + "\n"
 }
 
-/// Replaces `marker` in a runtime.
+/// Replaces `marker` in a runtime. This is how a runtime gets the tables and names of one module.
 ///
 /// # Panics
-/// If the runtime lacks it. That depends on no input, so every test of a client shows it.
+/// If the runtime lacks the marker. That depends on no input, so every test of a client shows it.
 pub(super) fn fill(runtime: &str, marker: &str, text: &str) -> String {
     assert!(runtime.contains(marker), "the runtime lacks `{marker}`");
     runtime.replace(marker, text)
+}
+
+/// Fills an empty table of a runtime. `opening` is the table's declaration up to its opening brace.
+pub(super) fn fill_table(runtime: &str, opening: &str, body: &str) -> String {
+    fill(runtime, opening, &format!("{opening}{body}"))
 }

@@ -1,44 +1,63 @@
-//! The types of a module as data. With them, a runtime tells integers from floats, and tuples from
-//! lists. `JsonShape` in `typescript/shapes.ts` describes the format.
+//! Writes the types of a module as a table that a runtime can read while the program runs.
+//!
+//! JSON alone does not tell an integer from a float, a tuple from a list, or a timestamp from a number.
+//! A runtime looks these up in the *shape* of a value. `JsonShape` in `typescript/shapes.ts` describes
+//! the format of a shape.
 
-use super::merge::Merged;
-use super::{Language, Precision, is_wide, quoted};
+use super::merge::Form;
+use super::source_text::quoted;
+use super::{Language, Precision, TYPED_KINDS, is_wide};
+use crate::payload_kind::{CALL_KINDS, kind_name, result_kind};
 use crate::{Field, Schema, Type, path_segment};
 
-/// Returns the entries of the table, each as `KEY: SHAPE`.
+/// Returns the entries of the table, each as `"KEY": SHAPE`. These are the keys:
+///
+/// | key | shape of |
+/// |---|---|
+/// | `command`, `response`, … | all payloads of one kind |
+/// | `command/NAME`, `query/NAME` | the arguments of one function |
+/// | `response/NAME`, `answer/NAME` | the result of one function |
+/// | `job/NAME` | the payload of a job |
+/// | `error/CODE` | the fields of a named error |
+/// | `#NAME` | a named type |
 pub(super) fn entries(schema: &Schema, language: Language, precision: Precision) -> Vec<String> {
     let shapes = Shapes { schema, language };
-    let report = |ty: &Type| {
-        let (name, ty) = ("result".to_owned(), ty.clone());
-        Type::Object(vec![Field { name, ty, is_required: false, description: None }])
-    };
-    let reports: Vec<Type> = schema.jobs.values().map(|job| report(&job.result)).collect();
-    let mut types: Vec<(String, &Type)> = Vec::new();
-    for ((name, job), report) in schema.jobs.iter().zip(&reports) {
-        types.push((format!("job/{name}"), &job.payload));
-        types.push((format!("command/quorate.jobs.{name}"), report));
+    let mut entries = Vec::new();
+    let mut add = |key: &str, shape: String| entries.push(format!("{}: {shape}", quoted(key)));
+
+    for (name, job) in &schema.jobs {
+        add(&format!("job/{name}"), shapes.of(&job.payload));
+        add(&format!("command/quorate.jobs.{name}"), shapes.of_report(&job.result));
     }
-    types.extend(schema.payloads().map(|(kind, ty)| (kind.to_owned(), ty)));
-    // Python sends all other values as they are.
-    if language == Language::TypeScript || precision == Precision::Dates {
-        for (kind, operations) in [("command", schema.commands()), ("query", schema.queries())] {
-            types.extend(operations.iter().filter_map(|operation| {
-                Some((format!("{kind}/{}", path_segment(operation.name)), operation.argument?))
-            }));
+    for kind in TYPED_KINDS {
+        add(kind_name(kind), shapes.of(schema.payload_type(kind)));
+    }
+    // Python sends all arguments as they are, except for dates.
+    if language != Language::Python || precision == Precision::Dates {
+        for kind in CALL_KINDS {
+            for operation in schema.operations_of(kind) {
+                let Some(argument) = operation.argument else { continue };
+                let key = format!("{}/{}", kind_name(kind), path_segment(operation.name));
+                add(&key, shapes.of(argument));
+            }
         }
     }
-    types.extend(schema.results.iter().map(|((kind, name), ty)| {
-        (format!("{}/{}", kind.result().name(), path_segment(name)), ty)
-    }));
-    types.extend(schema.errors.iter().map(|it| (format!("error/{}", it.code), &it.fields)));
-    let named = schema.types.iter().map(|(name, it)| {
-        let shape = if precision.is_date(it) { quoted("date") } else { shapes.of(&it.ty) };
-        (format!("#{name}"), shape)
-    });
-    let entries = types.into_iter().map(|(key, ty)| (key, shapes.of(ty))).chain(named);
-    entries.map(|(key, shape)| format!("{}: {shape}", quoted(&key))).collect()
+    for ((kind, name), result) in &schema.results {
+        let key = format!("{}/{}", kind_name(result_kind(*kind)), path_segment(name));
+        add(&key, shapes.of(result));
+    }
+    for error in &schema.errors {
+        add(&format!("error/{}", error.code), shapes.of(&error.fields));
+    }
+    for (name, definition) in &schema.types {
+        let is_date = precision.is_date(definition);
+        let shape = if is_date { quoted("date") } else { shapes.of(&definition.ty) };
+        add(&format!("#{name}"), shape);
+    }
+    entries
 }
 
+/// Writes shapes as literals of one language.
 struct Shapes<'a> {
     schema: &'a Schema,
     language: Language,
@@ -46,7 +65,6 @@ struct Shapes<'a> {
 
 impl Shapes<'_> {
     fn of(&self, ty: &Type) -> String {
-        let list = |kind: &str, items: Vec<String>| format!("[\"{kind}\", [{}]]", items.join(", "));
         match ty {
             Type::Any => quoted("any"),
             Type::Null => quoted("null"),
@@ -57,34 +75,58 @@ impl Shapes<'_> {
             Type::Constant(text) => format!("[\"constant\", {}]", quoted(text)),
             Type::Named(name) => format!("[\"named\", {}]", quoted(&format!("#{name}"))),
             Type::List(item) => format!("[\"list\", {}]", self.of(item)),
-            Type::Tuple(items) => list("tuple", items.iter().map(|item| self.of(item)).collect()),
-            Type::Map(value) => self.object(&[], Some(value)),
-            Type::Object(fields) => self.object(fields, None),
+            Type::Tuple(items) => compound("tuple", items.iter().map(|item| self.of(item))),
+            Type::Map(value) => self.of_object(&[], Some(value)),
+            Type::Object(fields) => self.of_object(fields, None),
             Type::OneOf(variants) => {
-                list("union", variants.iter().map(|variant| self.of(&variant.ty)).collect())
+                compound("union", variants.iter().map(|variant| self.of(&variant.ty)))
             }
             Type::All(_) => {
-                let form = |Merged { ty, others }: &Merged| match ty {
-                    Type::Object(fields) => self.object(fields, others.as_ref()),
-                    other => self.of(other),
-                };
-                list("union", self.schema.merge(ty).iter().map(form).collect())
+                let forms = self.schema.merge(ty);
+                compound("union", forms.iter().map(|form| self.of_form(form)))
             }
         }
     }
 
-    fn object(&self, fields: &[Field], others: Option<&Type>) -> String {
-        let mut fields: Vec<&Field> = fields.iter().collect();
-        // A tag rules out a variant before its content is compared.
-        fields.sort_by_key(|field| !matches!(field.ty, Type::Constant(_)));
-        let fields = fields.iter().map(|Field { name, ty, is_required, .. }| {
-            let is_required = match self.language {
-                Language::TypeScript | Language::React => is_required.to_string(),
-                Language::Python => if *is_required { "True" } else { "False" }.to_owned(),
-            };
-            format!("[{}, {}, {is_required}]", quoted(name), self.of(ty))
-        });
-        let others = others.map(|ty| format!(", {}", self.of(ty))).unwrap_or_default();
-        format!("[\"object\", [{}]{others}]", fields.collect::<Vec<_>>().join(", "))
+    /// Returns the shape of a worker's report. Only its field `result` has a type of the module.
+    fn of_report(&self, result: &Type) -> String {
+        let name = "result".to_owned();
+        let field = Field { name, ty: result.clone(), is_required: false, description: None };
+        self.of_object(&[field], None)
     }
+
+    fn of_form(&self, form: &Form) -> String {
+        match &form.ty {
+            Type::Object(fields) => self.of_object(fields, form.other_keys.as_ref()),
+            other => self.of(other),
+        }
+    }
+
+    fn of_object(&self, fields: &[Field], other_keys: Option<&Type>) -> String {
+        // Tags come first, so that the runtime rules out a variant before it looks at the content.
+        let mut fields: Vec<&Field> = fields.iter().collect();
+        fields.sort_by_key(|field| !matches!(field.ty, Type::Constant(_)));
+        let fields: Vec<String> = fields.into_iter().map(|field| self.of_field(field)).collect();
+        let fields = fields.join(", ");
+        match other_keys {
+            Some(value) => format!("[\"object\", [{fields}], {}]", self.of(value)),
+            None => format!("[\"object\", [{fields}]]"),
+        }
+    }
+
+    fn of_field(&self, field: &Field) -> String {
+        let is_required = match (self.language, field.is_required) {
+            (Language::Python, true) => "True",
+            (Language::Python, false) => "False",
+            (_, true) => "true",
+            (_, false) => "false",
+        };
+        format!("[{}, {}, {is_required}]", quoted(&field.name), self.of(&field.ty))
+    }
+}
+
+/// Returns a shape that consists of other shapes.
+fn compound(kind: &str, parts: impl Iterator<Item = String>) -> String {
+    let parts: Vec<String> = parts.collect();
+    format!("[\"{kind}\", [{}]]", parts.join(", "))
 }

@@ -33,8 +33,10 @@ impl EndMarker {
             file.read(0, &mut stored).map_err(io::Error::from)?;
         }
         let marker = Self { file, incarnation: log.identity.incarnation };
-        let (acknowledged, end) = (u64::from_be_bytes(stored.as_chunks().0[0]), log.end);
-        if stored == marker.encode(acknowledged) && acknowledged > end {
+        let acknowledged = u64::from_be_bytes(stored.as_chunks().0[0]);
+        let has_valid_checksum = stored == marker.encode(acknowledged);
+        let end = log.end;
+        if has_valid_checksum && acknowledged > end {
             return Err(Error::damaged(format!(
                 "it has lost the acknowledged entries from {end} to {}. Replace this node. If it is the only \
                  one, delete {END_FILE} to continue without them",
@@ -62,12 +64,21 @@ impl EndMarker {
         &self,
         writes: impl Iterator<Item = &'a LogWrite>,
     ) -> Result<(), Error> {
-        let end = writes.fold(None, |end, write| match write {
-            LogWrite::Append(entries) => entries.last().map(|last| last.position.index + 1).or(end),
-            LogWrite::Truncate { .. } => None,
-            _ => end,
-        });
-        end.map_or(Ok(()), |end| self.write(end))
+        let mut new_end = None;
+        for write in writes {
+            match write {
+                LogWrite::Append(entries) => {
+                    new_end = entries.last().map(|last| last.position.index + 1).or(new_end);
+                }
+                // `prepare` has cleared the marker. Only a later append may set it again.
+                LogWrite::Truncate { .. } => new_end = None,
+                _ => {}
+            }
+        }
+        match new_end {
+            Some(end) => self.write(end),
+            None => Ok(()),
+        }
     }
 
     /// Call this when the log is closed. If it fails, the marker is still right.
@@ -79,6 +90,7 @@ impl EndMarker {
         Ok(self.file.write(0, &self.encode(end)).map_err(io::Error::from)?)
     }
 
+    /// The marker is the end and its checksum, as two big-endian u64.
     fn encode(&self, end: u64) -> [u8; 16] {
         let checksum = checksum(&self.incarnation, &end.to_be_bytes());
         ((u128::from(end) << 64) | u128::from(checksum)).to_be_bytes()

@@ -27,7 +27,8 @@ impl StoreLayers {
     /// A file and an empty memtable. `version` is the number of the last commit.
     pub(super) fn over(base: Arc<StateFileView>, version: u64) -> Self {
         let tombstone_ranges = Arc::new(TombstoneRanges::new(version));
-        let (memtable, key_filters) = Default::default();
+        let memtable = Arc::default();
+        let key_filters = Arc::default();
         Self { memtable, immutable: None, base, tombstone_ranges, key_filters }
     }
 

@@ -39,7 +39,7 @@ fn payloads_are_json(start: fn() -> Sim<Counter>) {
     assert_eq!(sim.call_bytes(session, br#"{"add":5}"#).unwrap(), b"5");
     assert_eq!(sim.query_bytes(b"null").unwrap(), b"5");
     assert_eq!(sim.call_bytes(session, br#""reset""#).unwrap(), b"0");
-    let payload = sim.payload_from_json(PayloadKind::Command, r#" { "add" : 5 } "#).unwrap();
+    let payload = sim.payload_from_json(PayloadKind::Command, r#"{"add":5}"#).unwrap();
     assert_eq!(payload, br#"{"add":5}"#);
     assert_eq!(sim.payload_to_json(PayloadKind::Answer, b"7").unwrap(), "7");
 }

@@ -112,7 +112,9 @@ fn config(kind: Kind, seed: u64) -> wasm_smith::Config {
 /// stores its result and some of the memory, and succeeds.
 fn wrapped(module: &[u8]) -> Vec<u8> {
     let mut out = wasm_encoder::Module::new();
-    let (mut types, mut functions, mut body) = (0, 0, None);
+    let mut types = 0;
+    let mut functions = 0;
+    let mut body = None;
     for payload in Parser::new(0).parse_all(module) {
         let payload = payload.expect("the generator's modules are valid");
         let Some((id, range)) = payload.as_section() else {

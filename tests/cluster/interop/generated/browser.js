@@ -1,4 +1,4 @@
-// The parts that the tests of pages share: servers, a login provider, Chromium and pictures.
+// Helpers for the tests of web pages: small servers, a real OpenID Connect provider, Chromium, and screenshots.
 
 const { execFileSync } = require("node:child_process");
 const { generateKeyPairSync } = require("node:crypto");
@@ -9,12 +9,14 @@ const path = require("node:path");
 const { Provider } = require("oidc-provider");
 const { chromium } = require("playwright-core");
 
+/** Starts an HTTP server at a free port. Returns the server and its URL. */
 async function listen(handler) {
   const server = createServer(handler).listen(0, "127.0.0.1");
   await once(server, "listening");
   return [server, `http://127.0.0.1:${server.address().port}`];
 }
 
+/** Handles a request with a file from the directory `dist`. */
 async function servePage({ url }, response) {
   const file = path.join("dist", new URL(url, "http://page").pathname.replace(/\/$/, "/index.html"));
   const type = { ".html": "text/html", ".js": "text/javascript", ".css": "text/css" }[path.extname(file)];
@@ -22,6 +24,12 @@ async function servePage({ url }, response) {
   response.writeHead(content ? 200 : 404, { "content-type": type ?? "text/plain" }).end(content);
 }
 
+/**
+ * Starts a login provider for the client `page`, and returns its URL. It accepts any name and password.
+ *
+ * `pages` are the URLs to which it may redirect. Its access tokens are JWTs for `audience`, and expire after
+ * `accessTokenTTL` seconds.
+ */
 async function startProvider(pages, audience, accessTokenTTL) {
   const [server, issuer] = await listen();
   const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
@@ -46,6 +54,7 @@ async function startProvider(pages, audience, accessTokenTTL) {
   return issuer;
 }
 
+/** Runs a program from `node_modules`, with more environment variables. Its output goes to standard error. */
 function run(program, args, env) {
   execFileSync("node", [`node_modules/${program}`, ...args], {
     env: { ...process.env, ...env },
@@ -53,6 +62,7 @@ function run(program, args, env) {
   });
 }
 
+/** Takes screenshots of a page in three looks, if QUORATE_PICTURES names a directory. */
 async function picture(page, name) {
   const directory = process.env.QUORATE_PICTURES;
   if (!directory) return;
@@ -71,7 +81,10 @@ async function picture(page, name) {
   }
 }
 
+/** Clicks on the button with this name. */
 const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
+
+/** Waits until an element that matches `selector` contains `text`. */
 const see = (page, selector, text) => page.locator(selector).filter({ hasText: text }).waitFor();
 
 /** Runs `test` with a browser, and ends the process. After a failure, prints the text of each page. */

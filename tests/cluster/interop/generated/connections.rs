@@ -1,4 +1,7 @@
-//! TLS, closing of sessions, failures, and the connections of a browser.
+//! Tests how generated clients use their connections: TLS, sessions, batching, failures, and the limits of a
+//! browser.
+//!
+//! Each test starts the servers, and runs a program from this directory, which has most of the checks.
 
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -18,10 +21,12 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
     let project = Project::new();
     let settings = Settings { nodes: 1, secure: true, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
-    let (node, keys) = (cluster.ids()[0], cluster.keys().display().to_string());
-    // A new certificate still has the address.
+    let node = cluster.ids()[0];
+    let keys = cluster.keys().display().to_string();
+    // A renewed certificate must still be valid for the node's address.
     project.quorate(&["identity", "renew", &keys]);
-    // At a loopback address, a node uses no TLS.
+
+    // At a loopback address, a node uses no TLS. So let it listen on all addresses.
     let address = cluster.http_address(node);
     let file = cluster.folder().join(format!("node-{node}.toml"));
     let any = format!("0.0.0.0:{}", address.port());
@@ -38,6 +43,8 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
         "sessions",
         &[format!("https://{address}"), token, format!("{keys}/ca.crt")],
     );
+
+    // The programs have closed all their sessions.
     let metrics = cluster.metrics(node).await.unwrap();
     assert_eq!(metrics.get("quorate_sessions_closed_total{reason=\"closed-by-client\"}"), 5 + 8);
     assert_eq!(cluster.sessions().await.unwrap(), 0);
@@ -46,8 +53,8 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn concurrent_calls_share_requests() {
-    let gathered = gathered_requests(None).await;
-    assert!((50..150).contains(&gathered), "{gathered}");
+    let batches = count_batches(None).await;
+    assert!((50..150).contains(&batches), "{batches}");
 }
 
 #[tokio::test]
@@ -55,11 +62,12 @@ async fn concurrent_calls_share_requests() {
 async fn calls_go_alone_to_a_node_that_is_too_old() {
     let commit = fs::read_to_string(release::directory("0.1.2").join("commit")).unwrap();
     let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
-    assert_eq!(gathered_requests(Some(old)).await, 0);
+    assert_eq!(count_batches(Some(old)).await, 0);
 }
 
-/// Runs programs with many concurrent calls. Returns the number of requests that the node has taken at `/v1/calls`.
-async fn gathered_requests(binary: Option<PathBuf>) -> u64 {
+/// Runs programs with many concurrent calls, against a node of this `binary` or of the current code. Returns the
+/// number of batches that the node has accepted at `/v1/calls`.
+async fn count_batches(binary: Option<PathBuf>) -> u64 {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);
     project.copy(&["gathering.ts", "gathering.py"]);
@@ -97,8 +105,9 @@ fn generated_clients_say_not_applied_only_if_it_is_certain() {
     let project = Project::new();
     let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    // The end of a connection keeps its port from other servers, and refuses connections.
+    // This is the client's end of a connection. Its port refuses connections, and no other server can take it.
     let closed = std::net::TcpStream::connect(silent.local_addr().unwrap()).unwrap();
+    // A closed port, a proxy's own error, a node that has not applied this attempt, a refusal, and a silent server.
     let urls = [
         format!("http://{}", closed.local_addr().unwrap()),
         serve(504, r#"{"message":"timeout","applied":"no"}"#),

@@ -15,7 +15,7 @@ def same(actual: object, expected: object) -> None:
 def call_unnamed(client: Any, commands: list[Any]) -> None:
     """Calls the last commands and queries, whose names the generator has chosen."""
     for owner in (client, client.query):
-        methods = [it for it in vars(type(owner)).values() if inspect.isfunction(it)]
+        methods = [member for member in vars(type(owner)).values() if inspect.isfunction(member)]
         for method, (_, fields) in zip(methods[-len(commands) :], commands, strict=True):
             names = list(inspect.signature(method).parameters)[1 : 1 + len(fields)]
             result = method(owner, **{name: at for at, name in enumerate(names)})

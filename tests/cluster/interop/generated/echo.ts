@@ -8,7 +8,7 @@ type ClientOf<File> = Extract<File[keyof File], new (url: string) => { echo0: un
 
 /** Returns a client of the class that a file exports, whatever its name. */
 export function connect<File extends object>(file: File): InstanceType<ClientOf<File>> {
-  const Client = Object.values(file).find((it) => "echo0" in it.prototype);
+  const Client = Object.values(file).find((exported) => "echo0" in exported.prototype);
   return new Client(process.argv[2]);
 }
 
@@ -24,7 +24,7 @@ export async function callUnnamed(
       const functions = Object.getOwnPropertyNames(methods)
         .filter((key) => key !== "constructor" || methods !== prototype)
         .map((key) => methods[key]);
-      const method = functions.find((it) => String(it).includes(`"/${path}"`));
+      const method = functions.find((candidate) => String(candidate).includes(`"/${path}"`));
       const content = Object.fromEntries(fields.map((field, at) => [field, at]));
       same(await method.call(client, content), content);
     }

@@ -1,4 +1,8 @@
-"""Sends many calls at once. The argument is the URL of a node with a counter."""
+"""Sends many calls at once, which the generated client batches into few requests. connections.rs counts those.
+
+The argument is the URL of a node with the module `counter`, whose command `add` returns the new total, and refuses
+a negative number as an invalid payload.
+"""
 
 import asyncio
 import os
@@ -17,21 +21,28 @@ async def main() -> None:
         keys = [f"py-{key}" for key in range(CALLS)]
         return await asyncio.gather(*(counter.add(1, idempotency_key=key) for key in keys))
 
+    # One invalid command among many fails alone.
     before = await counter.query()
     totals, wrong = await asyncio.gather(add_all(), counter.add(-1), return_exceptions=True)
     assert isinstance(wrong, QuorateError), wrong
     assert (wrong.type, wrong.applied) == ("invalid-payload", "no")
     assert isinstance(totals, list), totals
+
     # The commands take effect in the order of their calls.
     assert totals == list(range(before + 1, before + CALLS + 1))
+
     # A repeat gets its own response, alone or with others.
     assert await counter.add(1, idempotency_key="py-7") == totals[7]
     assert await add_all() == totals
     assert set(await asyncio.gather(*(counter.query() for _ in totals))) == {before + CALLS}
-    # A command that fails does not disturb the order of the others.
+
+    # Every hundredth command fails, three in all. That does not disturb the order of the others.
     calls = [counter.add(1 if key % 100 else -1) for key in range(CALLS)]
-    added = [it for it in await asyncio.gather(*calls, return_exceptions=True) if type(it) is int]
+    results = await asyncio.gather(*calls, return_exceptions=True)
+    added = [total for total in results if type(total) is int]
     assert added == list(range(before + CALLS + 1, before + 2 * CALLS - 2))
+
+    # Without an order, each command still takes effect once.
     unordered = AsyncCounter(*sys.argv[1:], ordered=False)
     assert len(set(await asyncio.gather(*(unordered.add(1) for _ in totals)))) == CALLS
 
@@ -40,15 +51,20 @@ def fork_and_threads() -> None:
     """Equal commands of a parent, its child and its threads must not be taken for repeats."""
     counter = Counter(*sys.argv[1:])
     before = [counter.add(1) for _ in range(3)][-1]
+
+    # The child reports through its exit code.
     if (child := os.fork()) == 0:
         os._exit(0 if [counter.add(1), counter.add(1)] == [before + 1, before + 2] else 1)
     assert os.waitpid(child, 0)[1] == 0
+
     with ThreadPoolExecutor(4) as threads:
         assert sorted(threads.map(counter.add, [1] * 20)) == list(range(before + 3, before + 23))
 
 
 def fork_with_one_event_loop() -> None:
-    counter, loop = AsyncCounter(*sys.argv[1:]), asyncio.new_event_loop()
+    """The same holds for two children that inherit the parent's client and event loop."""
+    counter = AsyncCounter(*sys.argv[1:])
+    loop = asyncio.new_event_loop()
     before = [loop.run_until_complete(counter.add(1)) for _ in range(3)][-1]
     for total in (before + 1, before + 2):
         if (child := os.fork()) == 0:

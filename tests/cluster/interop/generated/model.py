@@ -1,4 +1,11 @@
-"""Runs the clients of kv beside a model, while their queries change. model.ts describes it."""
+"""Checks live queries and commands of the generated clients for kv, over a faulty network.
+
+Step n writes n to the key n % KEYS. So the data after each step is known, and an answer shows which step it belongs
+to. Each live query must see only such states, in increasing order, and none from before a command that was
+acknowledged when it began. Meanwhile, short live queries come and go. model.ts does the same in TypeScript.
+
+The arguments are a seed, and the URLs of nodes behind relay.js.
+"""
 
 import asyncio
 import random
@@ -11,17 +18,19 @@ STEPS = 300
 seed, *urls = sys.argv[1:]
 prefix = f"py-{seed}/"
 choices = random.Random(seed)
+# The latest step whose command has returned.
 acknowledged = 0
 
 
 def token() -> str:
+    """Returns a token, but fails now and then, which a live query must survive."""
     if choices.random() < 0.2:
         raise ConnectionError("the provider does not answer")
     return "any"
 
 
 def step_of(entries: list[Entry], least: int) -> int:
-    """Returns the step of an answer, and checks that the model has this answer there."""
+    """Returns the step of an answer. Checks that it has exactly the data of this step, which is at least `least`."""
     steps = sorted((int(entry["value"]) for entry in entries), reverse=True)
     step = steps[0] if steps else 0
     assert steps == list(range(step, 0, -1))[:KEYS] and step >= least, (steps, least)
@@ -29,6 +38,7 @@ def step_of(entries: list[Entry], least: int) -> int:
 
 
 def follow_blocking() -> None:
+    """Follows the data with the blocking client until the last step."""
     least = 0
     for answer in Kv(*urls, token=token, timeout=200).live.range(start=prefix, end=prefix + "x"):
         least = step_of(answer["entries"], least) + 1
@@ -38,6 +48,7 @@ def follow_blocking() -> None:
 
 
 async def follow(reader: AsyncKv, name: int) -> None:
+    """Follows the data until the last step. Each `name` gives a different query with the same answer."""
     least = acknowledged
     async for answer in reader.live.range(start=prefix, end=f"{prefix}x{name}"):
         least = step_of(answer["entries"], least) + 1
@@ -47,6 +58,7 @@ async def follow(reader: AsyncKv, name: int) -> None:
 
 
 async def send(writer: AsyncKv, step: int) -> None:
+    """Sends the command of a step. It succeeds only if it runs after the previous step for the same key."""
     global acknowledged
     expected = str(step - KEYS) if step > KEYS else None
     key = f"{prefix}{step % KEYS}"
@@ -56,13 +68,15 @@ async def send(writer: AsyncKv, step: int) -> None:
 
 
 async def main() -> None:
-    writer, reader = AsyncKv(*urls), AsyncKv(*urls, token=token, timeout=200)
+    writer = AsyncKv(*urls)
+    reader = AsyncKv(*urls, token=token, timeout=200)
     async with asyncio.timeout(300), asyncio.TaskGroup() as tasks:
         tasks.create_task(asyncio.to_thread(follow_blocking))
         tasks.create_task(follow(reader, 0))
         for step in range(1, STEPS + 1):
             tasks.create_task(send(writer, step))
             if choices.random() < 0.25:
+                # Start another live query, and cancel it soon.
                 brief = tasks.create_task(follow(reader, step))
                 asyncio.get_running_loop().call_later(1.5 * choices.random(), brief.cancel)
                 await asyncio.sleep(0.2 * choices.random())

@@ -1,5 +1,10 @@
-// Runs the client of kv beside a model, while its queries change. The arguments are a seed, and the URLs of
-// nodes behind relay.js. Step n of the model writes n to the key n % KEYS, so an answer tells its step.
+// Checks live queries and commands of the generated client for kv, over a faulty network.
+//
+// Step n writes n to the key n % KEYS. So the data after each step is known, and an answer shows which step it
+// belongs to. Each live query must see only such states, in increasing order, and none from before a command that
+// was acknowledged when it began. Meanwhile, short live queries come and go.
+//
+// The arguments are a seed, and the URLs of nodes behind relay.js.
 
 import { deepStrictEqual as same } from "node:assert";
 import Kv, { type Entry, QuorateStore } from "./client";
@@ -11,28 +16,30 @@ const prefix = `ts-${seed}/`;
 const sleep = (time: number) => new Promise((resolve) => setTimeout(resolve, time));
 
 let state = (Number(seed) % 2147483646) + 1;
+
+/** Returns a random integer below `limit`, from the seed (the Park-Miller generator). */
 function below(limit: number): number {
   state = (state * 48271) % 2147483647;
   return state % limit;
 }
 
-/** Different queries with the same answer. */
+/** Returns the arguments of a query. Each `name` gives a different query with the same answer. */
 const range = (name: number) => ({ start: prefix, end: `${prefix}x${name}` });
 
-/** Returns the step of an answer, and checks that the model has this answer there. */
+/** Returns the step of an answer, and checks that the answer has exactly the data of this step. */
 function stepOf({ entries }: { entries: Entry[] }): number {
   const steps = entries.map((entry) => Number(entry.value)).sort((a, b) => b - a);
   const step = steps[0] ?? 0;
   same(
     steps,
-    Array.from({ length: Math.min(step, KEYS) }, (_, at) => step - at),
+    Array.from({ length: Math.min(step, KEYS) }, (_, age) => step - age),
   );
   return step;
 }
 
 const writer = new Kv(urls);
 const store = new QuorateStore(writer);
-// The token function never fails twice in a row.
+// The reader's token function fails now and then, but never twice in a row.
 let hasFailed = false;
 const reader = new Kv(urls, {
   token() {
@@ -41,19 +48,22 @@ const reader = new Kv(urls, {
     return "any";
   },
 });
+/** The latest step whose command has returned. */
 let acknowledged = 0;
 
-/** Resolves at the last step, or after `signal`. */
+/** Follows a live query until the last step, or until `signal` aborts it. */
 async function follow(name: number, signal?: AbortSignal): Promise<void> {
   let least = acknowledged;
   for await (const answer of reader.live.range(range(name), { signal, timeout: Infinity })) {
     const step = stepOf(answer);
+    // This checks `step >= least`. A failure prints the query's name and both steps.
     same([name, Math.max(step, least)], [name, step]);
     least = step + 1;
     if (step === STEPS) return;
   }
 }
 
+/** Sends all steps through the store that the hooks for React use, without waiting for each response. */
 async function write(): Promise<void> {
   const shown = store.query(writer.live.range, range(0));
   const leave = shown.subscribe(() => {});
@@ -63,9 +73,11 @@ async function write(): Promise<void> {
     const result = await store.run(writer.compareAndSet, args);
     same(result, { swapped: true, previous: expected });
     acknowledged = Math.max(acknowledged, step);
+    // When a command has returned, the store must show its effect, or say that it is stale.
     const { data, isStale } = shown.get();
     same([step, isStale || (data !== undefined && stepOf(data) >= step)], [step, true]);
   };
+
   const calls = [];
   for (let step = 1; step <= STEPS; step++) {
     calls.push(send(step));
@@ -77,15 +89,16 @@ async function write(): Promise<void> {
 }
 
 async function main(): Promise<void> {
-  // Queries begin faster than a round trip until the end. Some are equal, and some need a second stream.
+  // As if someone typed into a search field, short queries begin faster than a round trip.
   const typing = setInterval(() => follow(below(200), AbortSignal.timeout(below(1500))), 30);
-  const steady = Array.from({ length: 70 }, (_, at) => follow(at % 66));
+  // These queries run until the end. Four are duplicates, and there are too many for one stream.
+  const steady = Array.from({ length: 70 }, (_, index) => follow(index % 66));
   await Promise.all([...steady, write()]);
   clearInterval(typing);
   hasFinished = true;
 }
 
-// Node.js ends without an error if a promise can never settle.
+// Fail if `main` never finishes. Node.js would end without an error if a promise can never settle.
 let hasFinished = false;
 process.on("exit", () => same(hasFinished, true));
 AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));

@@ -1,4 +1,7 @@
-//! Generated clients of a service with partitions.
+//! Tests how the generated clients route calls to the partitions of a service.
+//!
+//! A client hashes the key of a call to choose a partition, and names the expected place of that cluster in the
+//! header `Quorate-Place`. The checks are in the programs in `partitions/`, for TypeScript and Python.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -10,10 +13,12 @@ use super::urls;
 use crate::http::call;
 use crate::typescript::project::Project as ModuleProject;
 
+/// Keys with their partitions, on which all languages must agree.
 const GOLDEN: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/tests/golden/partitions.json");
 
-/// Answers a call with the first part of its path, and its header `Quorate-Place`.
+/// Plays a node: answers one call with the first part of its path, and its header `Quorate-Place`. For example, the
+/// answer for `/p2/v1/query/text` is `"p2: 2 of 3"`.
 fn tell_route(mut stream: &TcpStream) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);
@@ -21,8 +26,9 @@ fn tell_route(mut stream: &TcpStream) -> io::Result<()> {
         lines.take_while(|line| !line.is_empty()).map(|line| line.to_lowercase()).collect();
     let header = |name| head.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     reader.read_exact(&mut vec![0; header("content-length: ").parse().unwrap_or_default()])?;
+
     let (prefix, path) = header("post /").split_once('/').unwrap_or_default();
-    // The clients then send each call alone.
+    // Refuse batches, so that the clients send each call alone.
     let status = if path.starts_with("v1/calls") { "404 Not Found" } else { "200 OK" };
     let body = format!("\"{prefix}: {}\"", header("quorate-place: "));
     let length = body.len();
@@ -34,11 +40,15 @@ fn tell_route(mut stream: &TcpStream) -> io::Result<()> {
 #[ignore = "soak"]
 fn clients_route_the_golden_keys_to_their_partitions() {
     let project = Project::new();
+
+    // Generate clients from a schema with keys of several types. The module itself never runs.
     project.copy(&["partitions/keys.json", "partitions/golden.ts", "partitions/golden.py"]);
     let module = include_str!("echo.wat").replace("NAME", "keys");
     project.write("keys.wasm", wat::parse_str(module).unwrap());
     project.quorate(&["module", "schema", "keys.wasm", "--from", "keys.json"]);
     project.generate("keys", "keys.wasm", &["--dates"]);
+
+    // One server plays all partitions, each below a path of its own.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -58,6 +68,8 @@ async fn clients_reach_the_right_partition_and_a_wrong_list_is_refused() {
     let project = Project::new();
     project.copy(&["partitions/real.ts", "partitions/real.py"]);
     project.generate("bank", &module, &[]);
+
+    // Start three clusters, and give each its place, as a deployment would.
     let mut clusters = Vec::new();
     for partition in 1..=3 {
         let settings =

@@ -1,4 +1,4 @@
-//! A directory with generated clients, and programs that use them.
+//! A temporary directory in which a test generates clients, and checks and runs programs that use them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,10 @@ use tempfile::TempDir;
 
 use super::super::environment::Environment;
 
+/// The directory with the programs of these tests.
 pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/interop/generated");
 
+/// The directory, with the tools for TypeScript and Python. It is kept if the test fails.
 pub(super) struct Project {
     directory: TempDir,
     node: Environment,
@@ -56,11 +58,12 @@ impl Project {
         }
     }
 
+    /// Runs a command of the CLI in the directory. It must succeed.
     pub(super) fn quorate(&self, arguments: &[&str]) {
         succeed(quorate().args(arguments).current_dir(&self.directory));
     }
 
-    /// Writes `NAME.ts` and `NAME.py`.
+    /// Generates the clients `NAME.ts` and `NAME.py` for the module in a file.
     pub(super) fn generate(&self, name: &str, module: &str, flags: &[&str]) {
         for language in ["ts", "py"] {
             let out = format!("{name}.{language}");
@@ -94,7 +97,8 @@ impl Project {
 
     /// Returns a command that runs a file in JavaScript or Python.
     pub(super) fn command(&self, file: &str) -> Command {
-        let mut command = if file.ends_with(".py") { &self.python } else { &self.node }.command();
+        let environment = if file.ends_with(".py") { &self.python } else { &self.node };
+        let mut command = environment.command();
         command.arg(self.path(file));
         command
     }
@@ -109,6 +113,7 @@ impl Drop for Project {
     }
 }
 
+/// Returns the path of a module in `modules/prebuilt/`.
 pub(super) fn prebuilt(module: &str) -> String {
     format!("{}/../modules/prebuilt/{module}.wasm", env!("CARGO_MANIFEST_DIR"))
 }

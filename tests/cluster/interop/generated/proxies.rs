@@ -1,4 +1,8 @@
-//! Generated clients behind the proxies that people have, and beside a silent node.
+//! Runs generated clients behind common proxies (nginx, and Express with compression), and with a node that never
+//! answers.
+//!
+//! Proxies may buffer streams, or replace a refusal with their own. The checks are in `proxies/through.ts` and
+//! `proxies/through.py`.
 
 use std::net::TcpListener;
 
@@ -26,6 +30,8 @@ async fn answers_and_refusals_pass_nginx_and_express_and_calls_pass_a_silent_nod
     express.arg(format!("{SOURCES}/proxies/express.js")).arg(&node);
     let (_express, mut lines) = Process::with_output(&mut express);
     let express = lines.next().unwrap().unwrap();
+
+    // The silent node takes connections, but never reads from them.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = format!("http://{}", listener.local_addr().unwrap());
     let slow = format!("{express}/slow");

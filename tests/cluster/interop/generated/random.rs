@@ -70,7 +70,7 @@ impl Literal {
 
     /// The brackets are those of Python.
     fn join(items: impl IntoIterator<Item = Self>, [open, close]: [char; 2]) -> Self {
-        let items = items.into_iter().map(|it| (it.typescript + ", ", it.python + ", "));
+        let items = items.into_iter().map(|item| (item.typescript + ", ", item.python + ", "));
         let (typescript, python): (String, String) = items.unzip();
         let typescript =
             if open == '{' { format!("{{{typescript}}}") } else { format!("[{typescript}]") };
@@ -136,7 +136,10 @@ impl Module {
     fn fields(&mut self, names: &[&'static str]) -> Vec<Field> {
         // TypeScript finds these in every object, so they cannot be left out.
         let is_inherited = |name| ["constructor", "toString"].contains(name);
-        names.iter().map(|it| (*it, self.ty(2), is_inherited(it) || self.below(3) > 0)).collect()
+        names
+            .iter()
+            .map(|name| (*name, self.ty(2), is_inherited(name) || self.below(3) > 0))
+            .collect()
     }
 
     fn definition(&mut self) -> Type {
@@ -300,7 +303,8 @@ impl Module {
             Type::Struct(fields) => {
                 let properties =
                     fields.iter().map(|(name, ty, _)| ((*name).to_owned(), self.json(ty)));
-                let required: Vec<_> = fields.iter().filter(|it| it.2).map(|it| it.0).collect();
+                let required = fields.iter().filter(|(_, _, is_required)| *is_required);
+                let required: Vec<_> = required.map(|(name, ..)| *name).collect();
                 json!({ "type": "object", "properties": Map::from_iter(properties), "required": required })
             }
             Type::Enum(keyword, variants) => json!({ *keyword: all(variants) }),

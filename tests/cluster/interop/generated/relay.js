@@ -1,9 +1,10 @@
-// A network between clients and a node that delays bytes, and breaks connections.
+// A TCP proxy between clients and a node, which delays bytes and breaks connections. It is unrelated to `quorate
+// relay`.
 
 const { once } = require("node:events");
 const { connect, createServer } = require("node:net");
 
-/** Returns a function like `Math.random`. */
+/** Returns a function like `Math.random`, whose numbers follow from the seed (the Park-Miller generator). */
 function seeded(seed) {
   let state = (seed % 2147483646) + 1;
   return () => {
@@ -12,7 +13,10 @@ function seeded(seed) {
   };
 }
 
-/** Returns the URL of a relay to `url`. For each chunk, `fate` returns its delay in milliseconds, or null to cut. */
+/**
+ * Starts a proxy for `url`, and returns its own URL. `fate` is called for each chunk of bytes. It returns a delay
+ * in milliseconds, or null to break the connection.
+ */
 async function relay(url, fate) {
   const { hostname, port } = new URL(url);
   const server = createServer({ noDelay: true }, (client) => {
@@ -21,6 +25,7 @@ async function relay(url, fate) {
       [client, node],
       [node, client],
     ]) {
+      // Actions run in order, so a chunk with a short delay does not overtake an earlier one.
       let queue = Promise.resolve();
       const later = (delay, action) => {
         const due = new Promise((resolve) => setTimeout(resolve, delay));
@@ -28,7 +33,14 @@ async function relay(url, fate) {
       };
       from.on("data", (chunk) => {
         const delay = fate();
-        later(delay, () => (delay === null ? from.destroy() && to.destroy() : to.write(chunk)));
+        later(delay, () => {
+          if (delay === null) {
+            from.destroy();
+            to.destroy();
+          } else {
+            to.write(chunk);
+          }
+        });
       });
       from.on("error", () => {}).on("close", () => later(0, () => to.end()));
     }
@@ -43,6 +55,7 @@ module.exports = { relay, seeded };
 if (require.main === module) {
   const [seed, ...urls] = process.argv.slice(2);
   const random = seeded(Number(seed));
+  // 3 % of the chunks break their connection. The others take 20 to 80 ms.
   const fate = () => (random() < 0.03 ? null : 20 + 60 * random());
   Promise.all(urls.map((url) => relay(url, fate))).then((relays) => console.log(relays.join(" ")));
 }

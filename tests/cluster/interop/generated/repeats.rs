@@ -1,4 +1,7 @@
-//! Commands that generated clients must repeat, because the responses are lost.
+//! Checks that a command of a generated client takes effect once, although the client must repeat it.
+//!
+//! `repeats.ts` and `repeats.py` add to a counter through proxies that lose every second result. Each command
+//! returns the new total, so every number must be printed exactly once.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -67,10 +70,12 @@ async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is
     let python = include_str!("repeats.py");
     let mut programs = Programs::start(&cluster, &urls, typescript, python);
 
+    // Ask both programs for two rounds, and kill the leader halfway.
     let mut totals: Vec<usize> = Vec::new();
     programs.write(b"++");
     while totals.len() < 2 * COMMANDS_PER_ROUND {
-        totals.push(programs.line().1.parse().unwrap());
+        let (_, line) = programs.line();
+        totals.push(line.parse().unwrap());
         if totals.len() == COMMANDS_PER_ROUND {
             // Meanwhile, the programs go on.
             let leader = cluster.wait_for_leader().await.unwrap();
@@ -82,6 +87,8 @@ async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is
     totals.sort_unstable();
     assert!(totals.iter().copied().eq(1..=2 * COMMANDS_PER_ROUND), "{totals:?}");
     assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, totals.len().to_string());
+
+    // The proxies have really recognised, and so lost, results.
     let results = results.load(Ordering::Relaxed);
     assert!(results >= COMMANDS_PER_ROUND, "the proxies have seen only {results} results");
 }

@@ -1,4 +1,7 @@
-// For each byte of the input, adds 1 in 45 commands, and prints the totals.
+// The program in TypeScript for repeats.rs.
+//
+// For each byte of standard input, it sends 45 commands that add 1, and prints the total that each returns. They
+// cover each way in which a client recognises a repeat.
 
 import { readSync } from "node:fs";
 import { Counter } from "./client";
@@ -9,6 +12,7 @@ async function main(): Promise<void> {
     // A command with such a long timeout gets an idempotency key, and the others get only numbers.
     for (const options of [{}, { ordered: false }, { timeout: 300_000 }]) {
       const add = async () => console.log(await counter.add(1, options));
+      // Five commands one after another, and then ten at once.
       for (let count = 0; count < 5; count++) await add();
       await Promise.all(Array.from({ length: 10 }, add));
     }

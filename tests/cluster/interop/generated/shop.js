@@ -1,5 +1,11 @@
-// Twenty buyers compete for ten seats of the template `shop`, in Chromium, while the leader and the worker are killed.
-// nodes.js says how to run it. If QUORATE_PICTURES names a directory, it also takes pictures.
+// Twenty buyers compete for ten seats of the template `shop`, in Chromium, while the leader and the worker are
+// killed.
+//
+// The test runs the whole template: its module on three nodes, its page, and its worker, which charges a fake
+// payment provider. Each seat must be sold once, each order charged once, and every page must end up showing the
+// real data.
+//
+// nodes.js says how to run this script. If QUORATE_PICTURES names a directory, it also takes screenshots.
 
 const assert = require("node:assert");
 const { createHmac } = require("node:crypto");
@@ -10,11 +16,16 @@ const { listen, picture, press, run, see, servePage, startProvider, withBrowser 
 const { enterProject, freePorts, quorate, start, startNodes, waitFor } = require("./nodes.js");
 const { relay } = require("./relay.js");
 
+/** The audience of the users' tokens. */
 const RESOURCE = "https://shop.example";
 const BUYERS = 20;
-const SEATS = Array.from({ length: 10 }, (_, at) => `A${at + 1}`);
+/** The seats that all buyers want. */
+const SEATS = Array.from({ length: 10 }, (_, index) => `A${index + 1}`);
+const CENTS_PER_SEAT = 3800;
+/** The time between a page and the nodes, in milliseconds. */
 const ROUND_TRIP = 300;
 
+/** Opens a page in a browser context of its own. */
 async function open(browser, address) {
   const page = await (await browser.newContext({ locale: "en-US" })).newPage();
   page.setDefaultTimeout(240_000);
@@ -32,42 +43,56 @@ async function signIn(page, name) {
   await see(page, "aside", "Nothing yet");
 }
 
-/** Runs in a page. Clicks on free seats and pays, until the buyer has an order or all seats are sold. */
-async function compete([seats, patience]) {
+/**
+ * Runs in a page. Waits for `delay` ms, then clicks on free seats and pays, until the buyer has an order or all
+ * seats are sold.
+ */
+async function compete([seats, delay]) {
   const pause = (time) => new Promise((resolve) => setTimeout(resolve, time));
   const find = (selector) => document.querySelector(selector);
-  await pause(patience);
+  await pause(delay);
   for (const end = Date.now() + 300_000; Date.now() < end; await pause(200)) {
-    const wanted = [...document.querySelectorAll(".seats button")].filter((it) =>
-      seats.includes(it.textContent),
+    const wanted = [...document.querySelectorAll(".seats button")].filter((button) =>
+      seats.includes(button.textContent),
     );
-    if (find("aside .badge") || wanted.every((it) => it.className === "sold")) return;
+    if (find("aside .badge") || wanted.every((button) => button.className === "sold")) return;
     if (find("[role=status]").textContent !== "Live") continue;
+    // Pay if a seat is held. Otherwise choose a seat, unless one is chosen already.
     if (find("form button")) find("form button").click();
-    else if (!find("[aria-pressed=true]")) wanted.find((it) => !it.disabled)?.click();
+    else if (!find("[aria-pressed=true]")) wanted.find((button) => !button.disabled)?.click();
   }
   throw new Error("the seats are neither sold nor free");
 }
 
+/** Returns the name and state of each seat that a page shows, such as `A1 sold`. */
 const mapOf = (page) =>
   page
     .locator(".seats button")
-    .evaluateAll((seats) => seats.map((it) => `${it.textContent} ${it.className}`));
+    .evaluateAll((seats) => seats.map((seat) => `${seat.textContent} ${seat.className}`));
 
-/** Starts a provider that charges once for each key. It calls `onCharge` before it answers. */
+/**
+ * Starts a payment provider that charges once for each idempotency key. Before it answers a new charge, it calls
+ * `onCharge` with the number of charges.
+ */
 async function startPayments(onCharge) {
   const payments = { charges: new Map(), repeats: 0 };
   [, payments.url] = await listen(async (request, response) => {
-    const [key, payment] = [request.headers["idempotency-key"], await json(request)];
+    const key = request.headers["idempotency-key"];
+    const payment = await json(request);
     if (payment.card === "declined") return response.writeHead(402).end();
-    if (payments.charges.has(key)) payments.repeats += 1;
-    else await onCharge(payments.charges.set(key, payment).size);
+    if (payments.charges.has(key)) {
+      payments.repeats += 1;
+    } else {
+      payments.charges.set(key, payment);
+      await onCharge(payments.charges.size);
+    }
     response.end();
   });
   return payments;
 }
 
 async function sell(browser) {
+  // Test and build the module, generate its clients, and bundle the worker.
   enterProject("shop");
   quorate("module", "test");
   quorate("module", "build");
@@ -83,6 +108,7 @@ async function sell(browser) {
     outfile,
   });
 
+  // Start the login provider and the nodes. Build the page, which reaches the nodes through slow proxies.
   const [, origin] = await listen(servePage);
   const issuer = await startProvider([`${origin}/`], RESOURCE, 60);
   const { urls, killLeader } = await startNodes(
@@ -98,7 +124,8 @@ async function sell(browser) {
     VITE_SIGN_IN_PARAMETERS: `resource=${RESOURCE}`,
   });
 
-  // Both die after the provider has taken money, and before the module knows it.
+  // The leader dies at the first charge, and the worker at the third: after the provider has taken the money, and
+  // before the module knows it.
   const payments = await startPayments(async (count) => {
     if (count === 1) await killLeader();
     if (count !== 3) return;
@@ -116,15 +143,17 @@ async function sell(browser) {
     });
   let worker = startWorker();
 
+  // A visitor watches. The buyers sign in, and then start in groups of five, a second apart.
   const visitor = await open(browser, origin);
   await see(visitor, "main", "60 seats left");
   const buyers = [];
-  for (let at = 0; at < BUYERS; at++) {
+  for (let index = 0; index < BUYERS; index++) {
     buyers.push(await open(browser, origin));
-    await signIn(buyers[at], `buyer-${at}`);
+    await signIn(buyers[index], `buyer-${index}`);
   }
-  await Promise.all(buyers.map((page, at) => page.evaluate(compete, [SEATS, 1000 * Math.floor(at / 5)])));
+  await Promise.all(buyers.map((page, index) => page.evaluate(compete, [SEATS, 1000 * Math.floor(index / 5)])));
 
+  // Sends a query to all nodes, and returns the first answer, because one node is dead.
   const ask = (query, token) =>
     Promise.any(
       urls.map(async (url) => {
@@ -134,6 +163,8 @@ async function sell(browser) {
         return response.json();
       }),
     );
+
+  // Exactly the ten seats are sold, and the visitor sees that.
   const seats = await waitFor("ten seats are sold", async () => {
     const all = await ask("seats", "visitor");
     return all.every(({ seat, state }) => state === (SEATS.includes(seat) ? "sold" : "free")) && all;
@@ -141,6 +172,7 @@ async function sell(browser) {
   const data = String(seats.map(({ seat, state }) => `${seat} ${state}`));
   await waitFor("the visitor's map equals the data", async () => String(await mapOf(visitor)) === data);
 
+  // Each buyer has at most one order, and each seat is in exactly one order.
   const sold = [];
   let orderCount = 0;
   for (const page of buyers) {
@@ -151,14 +183,16 @@ async function sell(browser) {
     orderCount += orders.length;
   }
   assert.deepStrictEqual(sold.sort(), [...SEATS].sort());
+
+  // Each order was charged once.
   const charges = [...payments.charges.values()];
   assert.deepStrictEqual(
-    [charges.length, new Set(charges.map((it) => it.order)).size],
+    [charges.length, new Set(charges.map((charge) => charge.order)).size],
     [orderCount, orderCount],
   );
   assert.strictEqual(
-    charges.reduce((sum, it) => sum + it.cents, 0),
-    SEATS.length * 3800,
+    charges.reduce((sum, charge) => sum + charge.cents, 0),
+    SEATS.length * CENTS_PER_SEAT,
   );
   assert.ok(payments.repeats > 0, "the new worker repeats the charge of the killed one");
 
@@ -176,6 +210,7 @@ async function sell(browser) {
   }
   assert.deepStrictEqual(await ask("seats", "visitor"), seats);
 
+  // A declined card frees its seat again. Two held seats do not count as free, which leaves 48 of 60.
   const [ann] = buyers;
   await press(ann, "C4");
   await ann.getByLabel("Card").selectOption("declined");
@@ -187,4 +222,5 @@ async function sell(browser) {
   await picture(ann, "shop");
   await picture(visitor, "shop-visitor");
 }
+
 withBrowser(sell);

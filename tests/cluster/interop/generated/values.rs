@@ -107,7 +107,7 @@ async fn openapi_document_of_a_random_schema_is_valid() {
 fn validate_openapi(cluster: &Cluster) {
     let validator = Environment::openapi();
     // `validate_url` reads JSON as YAML, where U+2028 in a name ends the line.
-    let check = "import json, sys, urllib.request, openapi_spec_validator as it; \
-                 it.validate(json.load(urllib.request.urlopen(sys.argv[1])))";
+    let check = "import json, sys, urllib.request, openapi_spec_validator as validator; \
+                 validator.validate(json.load(urllib.request.urlopen(sys.argv[1])))";
     succeed(validator.command().args(["-c", check, &format!("{}/openapi.json", urls(cluster)[0])]));
 }

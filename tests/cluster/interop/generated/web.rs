@@ -1,4 +1,6 @@
-//! The pages of the templates, and the hooks for React: in Chromium, with users of a real OpenID Connect provider.
+//! Tests the web pages of the templates, and the hooks for React, in Chromium with a real OpenID Connect provider.
+//!
+//! The steps in the browser are in `web.js`, `react.js` and `shop.js`. This file prepares and starts these scripts.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,7 @@ use super::super::environment::Environment;
 use super::project::{Project, SOURCES};
 use super::urls;
 
+/// Returns the directory of the template `ledger`.
 fn ledger() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules/templates/ledger")
 }
@@ -28,6 +31,9 @@ fn build_ledger() -> String {
 fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
     let project = Project::new();
     let module = build_ledger();
+
+    // The schema marks the functions that are open to users. A function is either a constant, or an object with its
+    // name as the only field.
     let schema = succeed(quorate().args(["module", "schema", &module, "--output", "json"]));
     let schema: Value = serde_json::from_str(&schema).unwrap();
     let calls = ["Command", "Query"].map(|kind| schema["$defs"][kind]["oneOf"].as_array().unwrap());
@@ -36,6 +42,7 @@ fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
         open.map(|call| call.get("const").unwrap_or_else(|| &call["required"][0])).collect();
     assert_eq!(open, ["open", "transfer", "accounts", "balance", "statement"]);
 
+    // In a script, users can reach only those functions, and only their own accounts.
     let script = r#"
 {"command":{"user":"ann","payload":{"json":{"open":{"account":"@a"}}}}}
 {"command":{"user":"ann","payload":{"json":{"deposit":{"account":"@a","amount":1}}},"expect":{"refused":"forbidden"}}}
@@ -52,6 +59,8 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
     let environment = Environment::web();
     let project = Project::new();
     let module = build_ledger();
+
+    // Copy the template's page, and generate its client.
     let page = project.path("web");
     succeed(Command::new("cp").arg("-r").arg(ledger().join("web")).arg(&page));
     succeed(Command::new("rm").args(["-rf", "node_modules", ".env.local"]).current_dir(&page));
@@ -66,6 +75,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
         "web/src/client.ts",
     ]);
 
+    // Start the script, and carry out its requests. Each answer has the nodes' URLs and a client's token.
     let mut script = tokio::process::Command::from(environment.command());
     script.arg(format!("{SOURCES}/web.js")).current_dir(&page).kill_on_drop(true);
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -78,7 +88,8 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
         let node = || NodeId(words[1].parse().unwrap());
         match (words[0].as_str(), &mut cluster) {
             ("start", None) => {
-                let (module, tables) = (module.clone(), words[1].clone());
+                let module = module.clone();
+                let tables = words[1].clone();
                 let settings =
                     Settings { module, tables, secure: true, http: true, ..Settings::default() };
                 cluster = Some(Cluster::start_with(settings).await.unwrap());
@@ -101,7 +112,8 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
 
 /// Runs a script that makes a project with the CLI, and starts its own nodes.
 fn run_with_react(script: &str) {
-    let (environment, directory) = (Environment::react(), Project::new());
+    let environment = Environment::react();
+    let directory = Project::new();
     let mut node = environment.command();
     node.arg(format!("{SOURCES}/{script}"))
         .arg(quorate().get_program())

@@ -1,4 +1,8 @@
-"""The control plane of Kubernetes on loopback: etcd, the API server and the controller manager."""
+"""Starts the control plane of Kubernetes for soak.py: etcd, the API server and the controller manager.
+
+They listen on the loopback address of the test's own network namespace. There is no scheduler and no kubelet:
+host.py runs the pods. This file also has the helpers for processes that the other two use.
+"""
 
 import json
 import os
@@ -23,6 +27,7 @@ def run(*command: str | Path, stdin: str = "") -> str:
 
 
 def start(log: Path, *command: str | Path) -> subprocess.Popen[bytes]:
+    """Starts a process in the background, and appends its output to `log`."""
     with log.open("ab") as file:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
@@ -35,23 +40,31 @@ def wait_until(what: str, condition: Callable[[], object], seconds: float = 300)
 
 
 class ControlPlane:
-    """Its processes end with the namespace of the test. Sets KUBECONFIG."""
+    """A running control plane, and a client of its API.
+
+    It sets KUBECONFIG, so kubectl and helm find it. Its processes end with the test's PID namespace.
+    """
 
     def __init__(self, logs: Path) -> None:
         files = Path("control-plane").absolute()
         files.mkdir()
+
+        # One key serves for TLS and for service accounts. One token makes its holder an administrator.
         self.token = secrets.token_hex()
-        key, certificate = files / "tls.key", files / "tls.crt"
+        key = files / "tls.key"
+        certificate = files / "tls.crt"
         subject = ["-subj", "/CN=kubernetes", "-addext", "subjectAltName=IP:127.0.0.1"]
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", key, "-out", certificate)
         self.tls = ssl.create_default_context(cafile=certificate)
         (files / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
+
         config = files / "kubeconfig"
         os.environ["KUBECONFIG"] = str(config)
         run("kubectl", "config", "set-cluster", "test", "--server", SERVER, "--certificate-authority", certificate)
         run("kubectl", "config", "set-credentials", "admin", "--token", self.token)
         run("kubectl", "config", "set-context", "test", "--cluster", "test", "--user", "admin")
         run("kubectl", "config", "use-context", "test")
+
         start(logs / "etcd", "etcd", "--data-dir", files / "etcd", "--unsafe-no-fsync")
         start(
             logs / "api-server",
@@ -69,6 +82,8 @@ class ControlPlane:
             f"--service-account-signing-key-file={key}",
         )
         wait_until("the API server is ready", self.is_ready)
+
+        # The controllers create the pods of StatefulSets, Deployments and Jobs.
         options = [f"--kubeconfig={config}", "--leader-elect=false", "--secure-port=0"]
         start(logs / "controllers", "kube-controller-manager", *options, f"--flex-volume-plugin-dir={files}/plugins")
 
@@ -79,8 +94,10 @@ class ControlPlane:
             return False
 
     def request(self, path: str, patch: Json = None) -> bytes:
+        """Gets a path of the API, or applies a merge patch to it. Returns the body of the response."""
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/merge-patch+json"}
-        method, body = ("PATCH", json.dumps(patch).encode()) if patch else ("GET", None)
+        method = "PATCH" if patch else "GET"
+        body = json.dumps(patch).encode() if patch else None
         request = urllib.request.Request(SERVER + path, body, headers, method=method)
         with urllib.request.urlopen(request, timeout=60, context=self.tls) as response:
             return bytes(response.read())

@@ -1,4 +1,7 @@
-"""Takes the place of a kubelet and of cluster DNS: runs the pods of the API server with Podman.
+"""Stands in for a kubelet and for cluster DNS: runs the pods of the API server with Podman.
+
+Twice a second, a thread of `Host` compares the pods in the API server with those that run. It starts and stops
+containers, writes their volumes, probes them, reports their status, and publishes their names.
 
 It knows nothing about Quorate. Everything about a container comes from the specification of its pod.
 """
@@ -17,8 +20,11 @@ from pathlib import Path
 
 from control_plane import ControlPlane, Json, run, start
 
+# The host's address on the bridge of the pods. Its DNS server listens there.
 GATEWAY = "10.244.0.1"
 DOMAIN = "shop.svc.cluster.local"
+# A container that has exited is restarted this long after its last liveness probe.
+RESTART_DELAY_SECONDS = 10
 PODMAN_CONFIG = """
 [engine]
 runtime = "runc"
@@ -33,20 +39,29 @@ class Pod:
     """A pod with one container, and a network namespace with an address that no pod had before."""
 
     def __init__(self, host: "Host", pod: Json, number: int) -> None:
-        self.host, self.metadata, self.spec = host, pod["metadata"], pod["spec"]
+        self.host = host
+        self.metadata = pod["metadata"]
+        self.spec = pod["spec"]
         (self.container,) = self.spec["containers"]
         self.name: str = self.metadata["name"]
-        self.id, self.address = f"pod{number}", f"10.244.0.{number}"
+        # Names the container, its network namespace, and its link to the bridge.
+        self.id = f"pod{number}"
+        self.address = f"10.244.0.{number}"
         self.directory = Path("pods", self.id).absolute()
+        # The directory of each persistent volume, by the volume's name.
         self.claims = {
             volume["name"]: host.claims[volume["persistentVolumeClaim"]["claimName"]]
             for volume in self.spec["volumes"]
             if "persistentVolumeClaim" in volume
         }
+        # The failures in a row of each probe. A new pod counts as live, but not as ready.
         self.failures = {"livenessProbe": 0, "readinessProbe": 1 << 20}
         self.probed_at = dict.fromkeys(self.failures, 0.0)
+        # The phase and the readiness that were last reported to the API server.
         self.status: Json = None
+        # For each volume with a Secret or ConfigMap, the version whose files it has.
         self.versions: dict[str, str] = {}
+
         run("ip", "netns", "add", self.id)
         run("ip", "link", "add", self.id, "up", "master", "pods", "type", "veth", "peer", "eth0", "netns", self.id)
         commands = f"link set lo up\nlink set eth0 up\naddress add {self.address}/24 dev eth0\n"
@@ -55,16 +70,19 @@ class Pod:
         self.start()
 
     def volume(self, name: str) -> Path:
+        """Returns the directory of a volume on the host."""
         return self.claims.get(name, self.directory / name)
 
     def write_volumes(self) -> None:
-        """As in Kubernetes, root owns each volume, and `fsGroup` gives it to the group."""
+        """Creates the volumes, and updates the files of Secrets and ConfigMaps that have changed."""
         group = self.spec["securityContext"]["fsGroup"]
         for volume in self.spec["volumes"]:
             directory = self.volume(volume["name"])
             directory.mkdir(parents=True, exist_ok=True)
+            # As in Kubernetes, root owns each volume, and `fsGroup` gives it to the group.
             os.chown(directory, 0, group)
             directory.chmod(0o2775)
+
             if source := volume.get("secret"):
                 found = self.host.secrets[source["secretName"]]
                 files = {name: base64.b64decode(text) for name, text in found["data"].items()}
@@ -74,16 +92,19 @@ class Pod:
             else:
                 assert "emptyDir" in volume or volume["name"] in self.claims, volume
                 continue
+
             if self.versions.get(volume["name"]) == found["metadata"]["resourceVersion"]:
                 continue
             self.versions[volume["name"]] = found["metadata"]["resourceVersion"]
             for name, content in files.items():
+                # The rename keeps the container from seeing half a file.
                 file = directory / "..new"
                 file.write_bytes(content)
                 file.chmod(source["defaultMode"] | 0o440)
                 file.rename(directory / name)
 
     def variables(self) -> dict[str, str]:
+        """Returns the container's environment. A value can be a field of the pod, or refer to an earlier `$(NAME)`."""
         fields = {f"metadata.labels['{key}']": value for key, value in self.metadata["labels"].items()}
         fields["metadata.name"] = self.name
         variables: dict[str, str] = {}
@@ -96,7 +117,9 @@ class Pod:
         return variables
 
     def start(self) -> None:
-        user, rights = self.spec["securityContext"], self.container["securityContext"]
+        """Starts the container, with the restrictions and mounts of its specification."""
+        user = self.spec["securityContext"]
+        rights = self.container["securityContext"]
         options = [f"--user={user['runAsUser']}:{user['runAsGroup']}", f"--group-add={user['fsGroup']}"]
         options += [f"--cap-drop={capability}" for capability in rights["capabilities"]["drop"]]
         if rights["readOnlyRootFilesystem"]:
@@ -105,6 +128,7 @@ class Pod:
             options += ["--security-opt=no-new-privileges"]
         if memory := self.container["resources"].get("limits", {}).get("memory"):
             options += [f"--memory={memory.removesuffix('i')}"]
+
         options += [f"--env={name}={value}" for name, value in self.variables().items()]
         for mount in self.container["volumeMounts"]:
             mode = "ro" if mount.get("readOnly") else "rw"
@@ -115,6 +139,7 @@ class Pod:
         self.process = start(log, "podman", "run", *options, self.container["image"], *self.container["args"])
 
     def passes(self, kind: str) -> bool:
+        """Sends the probe of this kind if it is due. Returns whether its failures are below the threshold."""
         probe = self.container.get(kind)
         if not probe:
             return True
@@ -132,7 +157,9 @@ class Pod:
     def check(self) -> None:
         """Probes the container, restarts it if necessary, and reports its status."""
         self.write_volumes()
-        code, phase = self.process.poll(), "Running"
+        # The exit code is None while the container runs.
+        code = self.process.poll()
+        phase = "Running"
         if code is None and not self.passes("livenessProbe"):
             self.host.restarts.append(f"{self.name} is not live")
             self.failures["livenessProbe"] = 0
@@ -140,10 +167,12 @@ class Pod:
         elif code is not None and self.spec["restartPolicy"] == "Never":
             phase = "Failed" if code else "Succeeded"
             assert code == 0, f"{self.name} has failed"
-        elif code is not None and time.monotonic() > self.probed_at["livenessProbe"] + 10:
+        elif code is not None and time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
             self.host.restarts.append(f"{self.name} has exited with code {code}")
             self.probed_at["livenessProbe"] = time.monotonic()
             self.start()
+
+        # Report a changed status.
         is_ready = code is None and self.passes("readinessProbe")
         if self.status != (phase, is_ready):
             self.status = (phase, is_ready)
@@ -159,6 +188,7 @@ class Pod:
                 self.status = None
 
     def end(self, seconds: int) -> None:
+        """Stops the container, and kills it after `seconds`."""
         # Podman may not have created the container yet.
         while self.process.poll() is None:
             run("podman", "stop", "--ignore", f"--time={seconds}", self.id)
@@ -166,19 +196,29 @@ class Pod:
 
 
 class Host:
+    """The machine on which all pods run. It changes mounts and networks, so it needs namespaces of its own."""
+
     def __init__(self, api: ControlPlane, image: Path, logs: Path, cgroup: str) -> None:
-        self.api, self.logs, self.cgroup = api, logs, cgroup
+        self.api = api
+        self.logs = logs
+        self.cgroup = cgroup
+        # The running pods, by their uid.
         self.pods: dict[str, Pod] = {}
+        # The directory of each PersistentVolumeClaim, by the claim's name.
         self.claims: dict[str, Path] = {}
         self.secrets: Json = {}
         self.config_maps: Json = {}
+        # The reason for each restart of a container.
         self.restarts: list[str] = []
         # The addresses of the ready pods of each service.
         self.services: dict[str, list[str]] = {}
+        # The traceback, if the thread has failed.
         self.error: str | None = None
+        # The last byte of the newest address. 1 is the gateway.
         self.last_number = 1
         self.is_running = True
-        # Podman keeps its files in these directories.
+
+        # Podman keeps its files in these directories, so give it private ones.
         Path("var-lib").mkdir()
         run("mount", "--bind", "var-lib", "/var/lib")
         for directory in ("/run", "/dev/shm"):
@@ -186,13 +226,17 @@ class Host:
         Path("containers.conf").write_text(PODMAN_CONFIG)
         os.environ["CONTAINERS_CONF"] = str(Path("containers.conf").absolute())
         run("podman", "load", "--input", image)
+
+        # Create the bridge for the pods, and start a DNS server that answers only from the file `names`.
         run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         run("ip", "address", "add", f"{GATEWAY}/24", "dev", "pods")
-        self.resolver, self.names = Path("resolv.conf").absolute(), Path("names").absolute()
+        self.resolver = Path("resolv.conf").absolute()
+        self.names = Path("names").absolute()
         self.resolver.write_text(f"nameserver {GATEWAY}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n")
         self.names.touch()
         options = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/"]
         self.dns = start(logs / "dns", "dnsmasq", *options, f"--listen-address={GATEWAY}", f"--addn-hosts={self.names}")
+
         self.thread = threading.Thread(target=self.keep_in_sync, daemon=True)
         self.thread.start()
 
@@ -206,10 +250,14 @@ class Host:
             self.error = traceback.format_exc()
 
     def sync_pods(self) -> None:
-        wanted = {it["metadata"]["uid"]: it for it in self.existing("pods")}
-        claims = [it["metadata"] for it in self.existing("persistentvolumeclaims")]
+        """Makes the containers and volumes match the objects in the API server."""
+        wanted = {wanted_pod["metadata"]["uid"]: wanted_pod for wanted_pod in self.existing("pods")}
+        claims = [claim["metadata"] for claim in self.existing("persistentvolumeclaims")]
         self.claims = {claim["name"]: Path("volumes", claim["uid"]).absolute() for claim in claims}
-        self.secrets, self.config_maps = self.api.objects("secrets"), self.api.objects("configmaps")
+        self.secrets = self.api.objects("secrets")
+        self.config_maps = self.api.objects("configmaps")
+
+        # Stop the pods that were deleted, or whose claim was.
         for uid, pod in list(self.pods.items()):
             # A lost volume leaves no time for a handover.
             has_lost_volume = not set(pod.claims.values()) <= set(self.claims.values())
@@ -218,21 +266,30 @@ class Host:
                 run("ip", "link", "delete", pod.id)
                 run("ip", "netns", "delete", pod.id)
                 del self.pods[uid]
+
+        # Delete the data of deleted claims. Like a real file system, a new volume has `lost+found`.
         for volume in Path("volumes").absolute().glob("*"):
             if volume not in self.claims.values():
                 shutil.rmtree(volume)
         for volume in self.claims.values():
             (volume / "lost+found").mkdir(parents=True, exist_ok=True)
-        for uid, it in wanted.items():
-            needed = {volume.get("persistentVolumeClaim", {}).get("claimName") for volume in it["spec"]["volumes"]}
-            if uid not in self.pods and it["status"]["phase"] == "Pending" and needed <= {None, *self.claims}:
+
+        # Start each new pod once all its claims exist.
+        for uid, wanted_pod in wanted.items():
+            # None stands for a volume without a claim.
+            volumes = wanted_pod["spec"]["volumes"]
+            needed = {volume.get("persistentVolumeClaim", {}).get("claimName") for volume in volumes}
+            is_new = uid not in self.pods and wanted_pod["status"]["phase"] == "Pending"
+            if is_new and needed <= {None, *self.claims}:
                 self.last_number += 1
-                self.pods[uid] = Pod(self, it, self.last_number)
+                self.pods[uid] = Pod(self, wanted_pod, self.last_number)
+
         for pod in self.pods.values():
             pod.check()
 
     def existing(self, kind: str) -> list[Json]:
-        return [it for it in self.api.objects(kind).values() if "deletionTimestamp" not in it["metadata"]]
+        """Returns the objects of a kind that are not being deleted."""
+        return [item for item in self.api.objects(kind).values() if "deletionTimestamp" not in item["metadata"]]
 
     def sync_names(self) -> None:
         """Publishes the addresses of each service. The controller manager does that only for pods on a Node."""
@@ -249,6 +306,7 @@ class Host:
             self.dns.send_signal(signal.SIGHUP)
 
     def pod(self, name: str) -> Pod | None:
+        """Returns the running pod with this name, if there is one."""
         return next((pod for pod in list(self.pods.values()) if pod.name == name), None)
 
     def close(self) -> None:

@@ -2,7 +2,10 @@
 
     soak.py SCENARIO QUORATE [--image TAR] [--directory DIR]
 
-Needs root. Everything runs in namespaces of its own, whose network leads nowhere.
+Each scenario is a function of the same name. `accepts` needs only the API server (control_plane.py). `heals`, `changes`
+and `recovers` also run the pods (host.py), while a client writes. The release is `orders`, in the namespace `shop`.
+
+Needs root. The script starts itself again in namespaces of its own, whose network leads nowhere.
 """
 
 import argparse
@@ -28,6 +31,9 @@ from host import Host
 
 SOURCES = Path(__file__).resolve().parents[4]
 CHART = "packaging/helm"
+ADMIN_PORT = 7402
+HTTP_PORT = 7450
+# Values that turn on every optional part of the chart.
 ALL_PARTS = {
     "replicas": 5,
     "image": {"pullSecrets": ["registry"]},
@@ -46,13 +52,15 @@ ALL_PARTS = {
 
 
 def refused(reason: str, *command: str, stdin: str = "") -> None:
+    """Runs a command, which must fail with `reason` in its standard error."""
     done = subprocess.run(command, input=stdin, text=True, capture_output=True, check=False)
     assert done.returncode != 0 and reason in done.stderr, f"{command}: {done.stdout}{done.stderr}"
 
 
 def define_kind(kind: str) -> None:
     """Lets the API server store a kind of the Prometheus Operator, with any content."""
-    group, plural = "monitoring.coreos.com", f"{kind.lower()}s"
+    group = "monitoring.coreos.com"
+    plural = f"{kind.lower()}s"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
     spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": versions}
@@ -62,7 +70,10 @@ def define_kind(kind: str) -> None:
 
 def accepts(api: ControlPlane) -> None:
     """Two releases with all parts get their pods in a namespace that enforces `restricted`."""
-    kubectl, helm = ("kubectl", "-n", "shop"), ("helm", "-n", "shop")
+    kubectl = ("kubectl", "-n", "shop")
+    helm = ("helm", "-n", "shop")
+
+    # Prepare the namespace, and check that it really enforces the policy.
     define_kind("PodMonitor")
     define_kind("PrometheusRule")
     run("kubectl", "create", "priorityclass", "database", "--value=1000")
@@ -72,6 +83,7 @@ def accepts(api: ControlPlane) -> None:
     wait_until("the namespace has its account", lambda: api.objects("serviceaccounts"))
     refused("violates PodSecurity", *kubectl, "run", "unrestricted", "--image=localhost/quorate")
 
+    # The API server accepts the manifests, although it notices a misspelt field. The chart refuses wrong values.
     Path("all.json").write_text(json.dumps(ALL_PARTS))
     template = (*helm, "template", "orders", CHART, "-f", "all.json")
     apply = (*kubectl, "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-")
@@ -86,6 +98,7 @@ def accepts(api: ControlPlane) -> None:
     ]:
         refused(reason, *template, "--set", value)
 
+    # The Job for a repair can be created from `helm template`, but must not become part of a release.
     repair = "repair.newClaim=true,repair.seat=2,repair.secret=key,repair.args={backup,restore,--before,81204007}"
     run(*kubectl, "create", "-f", "-", stdin=run(*template, "--set", repair, "--show-only", "templates/repair.yaml"))
     for release in ("orders", "bank"):
@@ -101,6 +114,8 @@ def accepts(api: ControlPlane) -> None:
 
     # Five nodes, the backup, a worker and the relay in each release, and the Job.
     wait_until("all pods exist", lambda: len(pods({})) == 2 * 8 + 1)
+
+    # Each selector for nodes matches exactly the nodes of its own release.
     for release in ("orders", "bank"):
         nodes = {f"{release}-{seat}" for seat in range(1, 6)}
         assert {f"data-{node}" for node in nodes} <= api.objects("persistentvolumeclaims").keys()
@@ -112,6 +127,8 @@ def accepts(api: ControlPlane) -> None:
             spec("podmonitor", f"{release}-node")["selector"]["matchLabels"],
         ]:
             assert pods(selector) == nodes, selector
+
+    # The chart has the same alerts as packaging/prometheus.
     alerts = re.findall(r"alert: (\w+)", (SOURCES / "packaging/prometheus/alerts.yml").read_text())
     assert [rule["alert"] for group in spec("prometheusrule", "orders")["groups"] for rule in group["rules"]] == alerts
 
@@ -126,6 +143,7 @@ class Operator:
         threading.Thread(target=self.forward_port, daemon=True).start()
 
     def follow(self, title: str) -> None:
+        """Runs the shell blocks of a section of the manual."""
         section = self.page.split(f"\n## {title}\n")[1].split("\n## ")[0]
         blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
         assert blocks, title
@@ -133,6 +151,7 @@ class Operator:
         self.type("".join(blocks))
 
     def type(self, script: str) -> None:
+        """Types a script into the shell, and waits until it has ended."""
         def is_done() -> bool:
             assert self.shell.poll() is None, f"failed: {script}"
             assert self.host.error is None, self.host.error
@@ -144,19 +163,22 @@ class Operator:
         Path("done").unlink()
 
     def forward_port(self) -> None:
-        listener = socket.create_server(("127.0.0.1", 7402))
+        """Stands in for `kubectl port-forward`, which would need a kubelet."""
+        listener = socket.create_server(("127.0.0.1", ADMIN_PORT))
         while True:
             threading.Thread(target=self.forward, args=[listener.accept()[0]], daemon=True).start()
 
     def forward(self, outer: socket.socket) -> None:
+        """Copies bytes between a connection and the first pod, until either side closes."""
         with outer, contextlib.suppress(OSError):
             if not (pod := self.host.pod("orders-1")):
                 return
-            with socket.create_connection((pod.address, 7402), timeout=5) as inner:
+            with socket.create_connection((pod.address, ADMIN_PORT), timeout=5) as inner:
                 while ready := select.select([outer, inner], [], [], 120)[0]:
                     if not (data := ready[0].recv(1 << 16)):
                         return
-                    (inner if ready[0] is outer else outer).sendall(data)
+                    receiver = inner if ready[0] is outer else outer
+                    receiver.sendall(data)
 
 
 class Writer:
@@ -174,17 +196,23 @@ class Writer:
         self.thread.start()
 
     def connect(self, address: str, name: str) -> ssl.SSLSocket:
-        return self.tls.wrap_socket(socket.create_connection((address, 7450), timeout=10), server_hostname=name)
+        """Opens a TLS connection to the HTTP API of a pod, whose certificate must be valid for `name`."""
+        return self.tls.wrap_socket(socket.create_connection((address, HTTP_PORT), timeout=10), server_hostname=name)
 
     def post(self, path: str, body: Json, headers: dict[str, str]) -> Json:
-        deadline, failure = time.monotonic() + 120, ""
+        """Repeats a request until it succeeds, for up to two minutes. After a failure, picks any ready pod."""
+        deadline = time.monotonic() + 120
+        failure = ""
         while time.monotonic() < deadline:
             try:
                 if not self.connection:
-                    self.connection = http.client.HTTPConnection("orders-http.shop.svc", 7450)
+                    self.connection = http.client.HTTPConnection("orders-http.shop.svc", HTTP_PORT)
                     self.connection.auto_open = False
-                    self.connection.sock = self.connect(random.choice(self.host.services["orders-http"]), self.connection.host)
-                self.connection.request("POST", path, json.dumps(body), {"Authorization": f"Bearer {self.token}", **headers})
+                    # Raises IndexError while no pod is ready.
+                    address = random.choice(self.host.services["orders-http"])
+                    self.connection.sock = self.connect(address, self.connection.host)
+                all_headers = {"Authorization": f"Bearer {self.token}", **headers}
+                self.connection.request("POST", path, json.dumps(body), all_headers)
                 response = self.connection.getresponse()
                 answer = response.read()
                 if response.status == 200:
@@ -198,7 +226,8 @@ class Writer:
 
     def write(self) -> None:
         while self.is_writing:
-            began, number = time.monotonic(), self.acknowledged
+            began = time.monotonic()
+            number = self.acknowledged
             self.post("/v1/call/set", {"key": f"k{number}", "value": str(number)}, {"Idempotency-Key": f"k{number}"})
             self.acknowledged += 1
             self.longest_wait = max(self.longest_wait, time.monotonic() - began)
@@ -216,16 +245,24 @@ class Writer:
         print(f"{self.acknowledged} commands were acknowledged; the slowest took {self.longest_wait:.1f} s", flush=True)
 
     def check(self) -> None:
+        """Checks that no acknowledged command was lost."""
         for number in range(self.acknowledged):
             assert self.post("/v1/query/get", {"key": f"k{number}"}, {}) == {"value": str(number)}, number
 
 
 def install(host: Host) -> Operator:
+    """Installs the release and forms its cluster, as the manual says."""
     operator = Operator(host)
     Path("values.yaml").write_text("storage: {size: 1Gi}\n")
     operator.follow("Install")
     assert "ca.key" not in Path("orders/secret.yaml").read_text()
-    wait_until("the first pod listens", lambda: host.error or (pod := host.pod("orders-1")) and is_listening(pod.address))
+
+    def first_pod_listens() -> bool:
+        pod = host.pod("orders-1")
+        return pod is not None and is_listening(pod.address)
+
+    # After an error of the host, the next step fails with its traceback.
+    wait_until("the first pod listens", lambda: host.error or first_pod_listens())
     operator.follow("Form the cluster")
     wait_for_members(host, {1, 2, 3})
     return operator
@@ -233,10 +270,11 @@ def install(host: Host) -> Operator:
 
 def is_listening(address: str) -> bool:
     with socket.socket() as probe:
-        return probe.connect_ex((address, 7402)) == 0
+        return probe.connect_ex((address, ADMIN_PORT)) == 0
 
 
 def cli(*arguments: str) -> subprocess.CompletedProcess[str]:
+    """Runs the CLI as the administrator, through the forwarded port. Does not check its exit code."""
     command = ["quorate", "--identity", "orders/admin", "--via", "127.0.0.1:7402", *arguments]
     return subprocess.run(command, text=True, capture_output=True, check=False)
 
@@ -258,19 +296,26 @@ def wait_for_members(host: Host, ids: set[int] | int) -> None:
 
 def heals(host: Host) -> None:
     """Each volume in turn is lost, and then each pod is restarted. Nobody tells the cluster."""
-    operator, writer, members = install(host), Writer(host), {1, 2, 3}
+    operator = install(host)
+    writer = Writer(host)
+    members = {1, 2, 3}
     for seat in (1, 2, 3):
         writer.wait_for_progress()
         began = time.monotonic()
         run("kubectl", "-n", "shop", "delete", "pvc", f"data-orders-{seat}", "--wait=false")
         run("kubectl", "-n", "shop", "delete", "pod", f"orders-{seat}")
+        # The seat's next node has an id that is higher by 1000, and replaces the old one.
         members ^= {seat, seat + 1000}
         wait_for_members(host, members)
         print(f"seat {seat} has healed in {time.monotonic() - began:.0f} s", flush=True)
+
+    # A restart gives each pod a new address, but keeps its id.
     addresses = set(host.services["orders"])
     operator.type("kubectl -n shop rollout restart statefulset/orders\nkubectl -n shop rollout status statefulset/orders")
     wait_for_members(host, members)
     assert addresses.isdisjoint(host.services["orders"])
+
+    # `q` is the manual's shell function for the CLI.
     writer.stop()
     writer.check()
     operator.type("q cluster hash\nq cluster status")
@@ -278,27 +323,35 @@ def heals(host: Host) -> None:
 
 
 def changes(host: Host) -> None:
-    """The sections of the manual during which the cluster serves."""
-    operator, writer = install(host), Writer(host)
+    """Follows the sections of the manual during which the cluster keeps serving."""
+    operator = install(host)
+    writer = Writer(host)
 
     def certificate() -> bytes | None:
         with writer.connect(min(host.services["orders-http"]), "localhost") as connection:
             return connection.getpeercert(binary_form=True)
 
+    # This section renews the certificates, which the nodes must load without a restart.
     old = certificate()
     operator.follow("Call it")
     wait_until("a node has its new certificate", lambda: certificate() != old)
+
     operator.follow("A lost volume")
     wait_for_members(host, {1, 1002, 3})
+
+    # A changed configuration replaces all pods.
     operator.type("""echo 'config: "log.format = \\"json\\""' >> values.yaml""")
     addresses = set(host.services["orders"])
     operator.follow("Upgrade")
     assert addresses.isdisjoint(host.services["orders"])
+
     operator.follow("Grow")
     wait_for_members(host, {1, 1002, 3, 1004, 1005})
     assert not host.restarts, host.restarts
     operator.follow("Shrink")
     wait_for_members(host, {1, 1002, 3})
+
+    # Deployments and changes of access work through the forwarded port.
     operator.type(f"q module deploy {SOURCES}/modules/prebuilt/kv.wasm --timeout 5m\nq cluster hash")
     operator.type("q access add billing --out billing\nq access revoke billing --yes")
     writer.stop()
@@ -306,8 +359,11 @@ def changes(host: Host) -> None:
 
 
 def recovers(host: Host) -> None:
-    """The sections of the manual for which the cluster stops."""
-    operator, writer = install(host), Writer(host)
+    """Follows the sections of the manual for which the cluster stops."""
+    operator = install(host)
+    writer = Writer(host)
+
+    # Start a backup to a volume, and wait until it has all commands.
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "orders-archive"}, "spec": spec}
     run("kubectl", "-n", "shop", "create", "-f", "-", stdin=json.dumps(claim))
@@ -320,6 +376,8 @@ def recovers(host: Host) -> None:
         return '"value"' in cli("backup", "history", "values", f"k{writer.acknowledged - 1}", "--from", archive).stdout
 
     wait_until("the archive has the last command", is_in_archive)
+
+    # Both kinds of repair bring back every acknowledged command.
     operator.follow("Repair")
     for title in ("Most volumes are lost", "Restore a backup"):
         operator.follow(title)
@@ -351,6 +409,7 @@ def run_inside(arguments: argparse.Namespace) -> None:
 
 
 def run_outside(arguments: argparse.Namespace, directory: Path) -> int:
+    """Prepares the directory and the image, and runs this script again in new namespaces. Returns its exit code."""
     (directory / "bin").mkdir(parents=True)
     (directory / "bin/quorate").symlink_to(arguments.quorate)
     (directory / "packaging").symlink_to(SOURCES / "packaging")
@@ -358,6 +417,7 @@ def run_outside(arguments: argparse.Namespace, directory: Path) -> int:
     if not image and arguments.scenario != "accepts":
         version = run(arguments.quorate, "--version").split()[1]
         image = run("env", "COMPRESSION_LEVEL=1", SOURCES / "packaging/image/build", arguments.quorate, version, directory).strip()
+
     cgroup = f"quorate-test-{os.getpid()}"
     unshare = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     script = [sys.executable, "-B", __file__, arguments.scenario, arguments.quorate, f"--image={image}", f"--cgroup=/{cgroup}"]
@@ -366,6 +426,7 @@ def run_outside(arguments: argparse.Namespace, directory: Path) -> int:
     try:
         return subprocess.run([*unshare, *script], cwd=directory, env=environment, check=False).returncode
     finally:
+        # Remove the containers' cgroups, which outlive the namespaces.
         cgroups = Path("/sys/fs/cgroup")
         for top in [*cgroups.glob(cgroup), *cgroups.glob(f"*/{cgroup}")]:
             for path, _, _ in os.walk(top, topdown=False):
@@ -383,6 +444,7 @@ def main() -> None:
     parser.add_argument("--directory", type=path, help="keep the files and logs in this new directory")
     parser.add_argument("--cgroup", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    # Only `run_outside` passes this option.
     if arguments.cgroup:
         return run_inside(arguments)
     with tempfile.TemporaryDirectory(prefix="quorate-kubernetes-") as temporary:

@@ -46,7 +46,8 @@ fn every_released_key_works_in_a_file_and_as_a_variable() {
         for (table, key, value) in keys(&text) {
             let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
             let name = name.replace('-', "_").to_uppercase();
-            let needed = NEEDED_FOR_USERS.into_iter().filter(|it| table == "users" && it.0 != name);
+            let needed =
+                NEEDED_FOR_USERS.into_iter().filter(|entry| table == "users" && entry.0 != name);
             let mut variables: Vec<_> = needed.collect();
             // A relative path starts in another directory for a file than for a variable.
             let value = value.replace("jwks.json", "/jwks.json");

@@ -44,7 +44,7 @@ macro_rules! frozen {
 
         #[test]
         fn each_frozen_recording_has_a_test() {
-            for file in release::versions().iter().flat_map(|it| path(it, "").read_dir().unwrap()) {
+            for file in release::versions().iter().flat_map(|version| path(version, "").read_dir().unwrap()) {
                 let name = file.unwrap().file_name().into_string().unwrap();
                 let is_recording = name.ends_with(".jsonl") && name != "examples.jsonl";
                 assert!(!is_recording || [$($recording),+].contains(&&*name), "{name}");

@@ -14,7 +14,7 @@ use super::{golden, releases};
 fn answers(request: &str) -> Vec<Value> {
     let files = releases()
         .into_iter()
-        .map(|it| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&it, f)));
+        .map(|version| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&version, f)));
     let files: Vec<_> = files.collect();
     let steps = files.iter().flatten().flat_map(|file| file.lines());
     let steps = steps.map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -29,9 +29,11 @@ fn answers(request: &str) -> Vec<Value> {
 
 fn with_later_fields(mut value: Value) -> Value {
     match &mut value {
-        Value::Array(items) => items.iter_mut().for_each(|it| *it = with_later_fields(it.take())),
+        Value::Array(items) => {
+            items.iter_mut().for_each(|part| *part = with_later_fields(part.take()))
+        }
         Value::Object(fields) => {
-            fields.values_mut().for_each(|it| *it = with_later_fields(it.take()));
+            fields.values_mut().for_each(|part| *part = with_later_fields(part.take()));
             fields.insert("later".to_owned(), "text".into());
         }
         _ => {}

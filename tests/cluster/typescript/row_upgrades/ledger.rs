@@ -1,4 +1,12 @@
-//! A ledger on real nodes changes its rows twice and gains an index, while leaders die and a backup runs.
+//! A ledger on real nodes upgrades its rows twice and gains an index, while leaders die and a backup runs.
+//!
+//! Payments move money between accounts all the time, so the sum of all accounts must never change. The module has
+//! four versions:
+//!
+//! 1. Amounts are in euros.
+//! 2. An upgrade converts them to cents.
+//! 3. A second upgrade adds a note, and an index by owner is staged.
+//! 4. The upgrades are gone, and the sum is read through the index.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,9 +17,10 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 use crate::http::call;
 use crate::typescript::project::{Project, run, succeeded};
 
-/// More than a deployment compares with their indexes.
+/// More rows than a deployment compares with their indexes.
 const ACCOUNTS: u64 = 4500;
 
+/// The source of all versions. [`build`] replaces the placeholders in capitals.
 const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
 
 export const InEuros = t.object({ owner: t.string(), amount: t.uint() });
@@ -46,45 +55,49 @@ export default defineModule({
 const TO_CENTS: &str = ".upgrade(2, InEuros, (old) => ({ ...old, amount: 100 * old.amount }))";
 const WITH_NOTE: &str = r#".upgrade(3, InEuros, (old) => ({ ...old, note: "" }))"#;
 
-fn build(project: &Project, step: u32) -> String {
+/// Builds one of the four versions, and returns the path of its file.
+fn build(project: &Project, version: u32) -> String {
     let index = |staged| {
         format!(
-            r#".index("byOwner", t.string(), (it) => it.owner, {{ unique: true, staged: {staged} }})"#
+            r#".index("byOwner", t.string(), (account) => account.owner, {{ unique: true, staged: {staged} }})"#
         )
     };
-    let changes = match step {
+    let changes = match version {
         1 => String::new(),
         2 => TO_CENTS.to_owned(),
         3 => format!("{TO_CENTS}{WITH_NOTE}{}", index(true)),
         _ => format!(".version(3){}", index(false)),
     };
     let source = SOURCE
-        .replace("ROW_TYPE", if step < 3 { "InEuros" } else { "WithNote" })
-        .replace("NOTE", if step < 3 { "" } else { r#"note: """# })
+        .replace("ROW_TYPE", if version < 3 { "InEuros" } else { "WithNote" })
+        .replace("NOTE", if version < 3 { "" } else { r#"note: """# })
         .replace("CHANGES", &changes)
-        .replace("UNITS_PER_EURO", if step == 1 { "1" } else { "100" })
-        .replace("STATE_VERSION", &step.min(3).to_string())
-        .replace("SOURCE_OF_SUM", if step == 4 { "accounts.byOwner" } else { "accounts" });
+        .replace("UNITS_PER_EURO", if version == 1 { "1" } else { "100" })
+        .replace("STATE_VERSION", &version.min(3).to_string())
+        .replace("SOURCE_OF_SUM", if version == 4 { "accounts.byOwner" } else { "accounts" });
     project.set_module(&source);
-    let file = project.path(&format!("{step}.wasm"));
+    let file = project.path(&format!("{version}.wasm"));
     std::fs::rename(project.build(), &file).unwrap();
     file.display().to_string()
 }
 
 struct Ledger {
     cluster: Cluster,
+    /// The number of commands so far, which gives each its idempotency key.
     calls: Cell<u64>,
 }
 
 impl Ledger {
+    /// Sends a command over HTTP, and repeats it until a node answers.
     async fn call(&self, name: &str, body: &str) -> String {
         let number = self.calls.replace(self.calls.get() + 1);
         let key = format!("call-{number}");
         call(&self.cluster, number as usize, &format!("/v1/call/{name}"), &key, body).await
     }
 
+    /// Moves one euro between two accounts. Two primes spread the payments over the table.
     async fn pay(&self) {
-        let [from, to] = [7919, 104_729].map(|step| self.calls.get() * step % ACCOUNTS);
+        let [from, to] = [7919, 104_729].map(|prime| self.calls.get() * prime % ACCOUNTS);
         self.call("pay", &format!(r#"{{"from":{from},"to":{to}}}"#)).await;
     }
 
@@ -98,6 +111,7 @@ impl Ledger {
             self.cluster.quorate_command(&["--yes", "module", "deploy", file, "--wait", "10m"]);
         command.args(flags);
         let deploying = tokio::task::spawn_blocking(move || succeeded(&mut command));
+        // Before the first command, there are no accounts to pay from.
         while self.calls.get() > 0 && !deploying.is_finished() {
             self.pay().await;
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -105,12 +119,14 @@ impl Ledger {
         deploying.await.unwrap()
     }
 
-    /// Returns the applied index, and the work that is left there.
+    /// Returns the leader's applied index, and the background work that is left at this index. Returns `None` if no
+    /// leader answers.
     async fn work(&self) -> Option<(u64, Option<TableWork>)> {
-        let (_, overview) =
-            self.cluster.get(self.cluster.leader().await?, "/v1/modules").await.ok()?;
+        let leader = self.cluster.leader().await?;
+        let (_, overview) = self.cluster.get(leader, "/v1/modules").await.ok()?;
         let overview: ModuleOverview = serde_json::from_str(&overview).ok()?;
-        Some((overview.applied_index, overview.background.into_iter().find_map(|table| table.work)))
+        let work = overview.background.into_iter().find_map(|table| table.work);
+        Some((overview.applied_index, work))
     }
 
     /// Kills the leader in the middle of the background work. Returns an index from that time.
@@ -118,7 +134,8 @@ impl Ledger {
         let under_way = async || {
             self.pay().await;
             let (index, work) = self.work().await?;
-            (work.expect("the work has not ended").done > 0).then_some(index)
+            let has_begun = work.expect("the work has not ended").done > 0;
+            has_begun.then_some(index)
         };
         let index = wait_for("rows are being converted", under_way).await.unwrap();
         let leader = self.cluster.wait_for_leader().await.unwrap();
@@ -133,42 +150,47 @@ impl Ledger {
 #[ignore = "soak"]
 async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let project = Project::counter();
-    let modules = [1, 2, 3, 4].map(|step| build(&project, step));
+    let modules = [1, 2, 3, 4].map(|version| build(&project, version));
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings.clone()).await.unwrap();
     let mut ledger = Ledger { cluster, calls: Cell::new(0) };
+
+    // Start the backup, and open the accounts with version 1.
     let archive = project.path("archive").display().to_string();
     let mut backup = ledger.cluster.quorate_command(&["backup", "run", "--to", &archive]);
     let backup = Process::spawn(&mut backup);
     ledger.deploy(&modules[0], &["--mode", "reinstall", "--break-clients"]).await;
     ledger.call("open", &ACCOUNTS.to_string()).await;
 
-    let mut middle = 0;
+    // Deploy the other versions. All but the last start background work, during which the leader is killed.
+    let mut index_during_work = 0;
     for module in &modules[1..] {
         let output = ledger.deploy(module, &[]).await;
         assert!(!output.contains(" steps"), "commands have waited for a migration: {output}");
         if module != &modules[3] {
-            middle = ledger.interrupt_work().await;
+            index_during_work = ledger.interrupt_work().await;
         }
         ledger.assert_sum().await;
     }
     ledger.cluster.equal_hash().await.unwrap();
 
+    // Restore the state from the middle of the work for version 3.
     let data = project.path("restored");
     let mut restore =
         ledger.cluster.quorate_command(&["backup", "restore", "--from", &archive, "--yes"]);
     restore
-        .args(["--before", &middle.to_string()])
+        .args(["--before", &index_during_work.to_string()])
         .env("QUORATE_NODE__DATA_DIR", data.join("node-1"));
     let (code, output) = run(&mut restore);
     assert_eq!(code, Some(0), "{output}");
-    // The restored cluster remembers the keys of earlier calls.
+
+    // The restored cluster remembers the idempotency keys of earlier calls, so the numbers must continue.
     let calls = ledger.calls.clone();
     drop((backup, ledger));
     let cluster =
         Cluster::start_with(Settings { nodes: 1, data: Some(data), ..settings }).await.unwrap();
     let restored = Ledger { cluster, calls };
-    // This module reads only converted rows, and the whole index.
+    // Version 4 reads only converted rows and the whole index, so the restored cluster must finish the work.
     restored.deploy(&modules[3], &[]).await;
     restored.assert_sum().await;
 }

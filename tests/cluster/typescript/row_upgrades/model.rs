@@ -1,5 +1,10 @@
-//! Random writes, single steps of the background work, deployments and rollbacks. The model is a plain map, which is
-//! converted at each activation. `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories.
+//! Compares upgrades of rows and staged indexes with a model, over random histories.
+//!
+//! A history mixes writes, single steps of the background work, and deployments of any variant in `variants.rs`,
+//! also of older ones. The model is a plain map, in which a deployment takes effect at once. After each action, a
+//! query must see the same rows as in the model, and both libraries must have stored the same bytes.
+//!
+//! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +18,13 @@ use super::variants::{
 };
 use crate::typescript::number;
 
+/// The number of random actions in a history.
 const ACTIONS: usize = 30;
 const KEYS: u32 = 8;
-/// Few enough that rows often share one.
+/// The number of different tags, which is so small that rows often share one.
 const TAGS: u32 = 14;
 
+/// A row of the model. Its amount stays in euros, whichever variant is active.
 #[derive(Debug, Clone, Copy)]
 struct Row {
     euros: u64,
@@ -29,8 +36,9 @@ struct Row {
 enum Action {
     Put(u32, Row),
     Remove(u32),
+    /// Lets the background work take one step.
     Step,
-    /// Lets the background work end.
+    /// Lets the background work finish.
     Settle,
     Deploy(Variant),
 }
@@ -45,7 +53,10 @@ fn draw(random: &mut ChaCha8Rng) -> Action {
         8..10 => Action::Remove(below(KEYS)),
         10..15 => Action::Step,
         15 => Action::Settle,
-        _ => Action::Deploy(Variant(ROWS[below(4) as usize], TAG_INDEXES[below(3) as usize])),
+        _ => Action::Deploy(Variant {
+            rows: ROWS[below(4) as usize],
+            tag_index: TAG_INDEXES[below(3) as usize],
+        }),
     }
 }
 
@@ -55,19 +66,23 @@ struct Model {
 }
 
 impl Model {
+    /// Returns the amount of a row in the unit of the active variant.
     fn amount(&self, row: Row) -> u64 {
-        match self.active.0 {
+        match self.active.rows {
             Rows::Euros => row.euros,
             Rows::Cents => 100 * row.euros,
             Rows::Mills | Rows::MillsOnly => 1000 * row.euros,
         }
     }
 
+    /// Returns the tags that more than one row has.
     fn shared_tags(&self) -> BTreeSet<u8> {
         let is_shared = |tag: &u8| self.rows.values().filter(|row| row.tag == *tag).count() > 1;
         self.rows.values().map(|row| row.tag).filter(is_shared).collect()
     }
 
+    /// Returns the expected answer of [`Library::view`]: the rows by key, by a scan, by owner, and by tag. Each row
+    /// is `[key, amount, tag, owner]`.
     fn view(&self) -> Value {
         let by_key: Vec<_> = self
             .rows
@@ -77,23 +92,26 @@ impl Model {
         let mut by_owner = by_key.clone();
         by_owner.sort_by_key(|(.., owner)| *owner);
         let mut by_tag =
-            if self.active.1 == TagIndex::Readable { by_key.clone() } else { Vec::new() };
+            if self.active.tag_index == TagIndex::Readable { by_key.clone() } else { Vec::new() };
         by_tag.sort_by_key(|(_, _, tag, _)| *tag);
         json!([by_key.clone(), by_key, by_owner, by_tag].concat())
     }
 
     /// Runs an action in the model and in each library.
     fn run(&mut self, action: Action, libraries: &mut [&mut dyn Library]) {
+        // Sends a command to each library, which must refuse it with this error code, or accept it.
         let mut call = |command: Value, refusal: Option<u32>| {
             libraries.iter_mut().for_each(|library| assert_eq!(library.call(&command), refusal));
         };
         match action {
             Action::Put(key, row @ Row { tag, owner, .. }) => {
                 let is_taken = self.rows.iter().any(|(other, row)| *other != key && row.tag == tag);
-                let is_refused = is_taken && self.active.1 == TagIndex::Readable;
+                let is_refused = is_taken && self.active.tag_index == TagIndex::Readable;
                 let command = json!({ "put": { "key": key, "amount": self.amount(row), "tag": tag, "owner": owner } });
-                call(command, is_refused.then_some(Error::NOT_UNIQUE));
-                if !is_refused {
+                if is_refused {
+                    call(command, Some(Error::NOT_UNIQUE));
+                } else {
+                    call(command, None);
                     self.rows.insert(key, row);
                 }
             }
@@ -107,11 +125,12 @@ impl Model {
                 self.assert_settled(&libraries[0].data());
             }
             Action::Deploy(next) => {
-                let versions = [self.active.0, next.0];
-                let has_no_way =
+                let versions = [self.active.rows, next.rows];
+                let lacks_upgrade =
                     versions.contains(&Rows::Euros) && versions.contains(&Rows::MillsOnly);
-                let has_duplicates = next.1 == TagIndex::Readable && !self.shared_tags().is_empty();
-                let is_refused = has_no_way || has_duplicates;
+                let has_duplicates =
+                    next.tag_index == TagIndex::Readable && !self.shared_tags().is_empty();
+                let is_refused = lacks_upgrade || has_duplicates;
                 for library in libraries.iter_mut() {
                     let result = library.deploy(next);
                     assert_eq!(result.is_err(), is_refused, "{result:?}");
@@ -123,19 +142,25 @@ impl Model {
         }
     }
 
-    /// No query can see these things, and the deployment of a small table would repair them.
+    /// Checks in the stored bytes that the background work is complete: all rows are converted, and a staged index
+    /// is filled. No query can see this, and the deployment of a small table would repair it.
     fn assert_settled(&self, data: &Data) {
+        // Returns the stored keys that have this prefix, without it.
         let keys = |prefix: &[u8]| -> Vec<Vec<u8>> {
             data.keys().filter_map(|key| Some(key.strip_prefix(prefix)?.to_vec())).collect()
         };
-        let start: &[u8] = match self.active.0 {
+
+        // From version 2 on, a stored row starts with its version.
+        let start: &[u8] = match self.active.rows {
             Rows::Euros => b"{",
             Rows::Cents => b"v2 {",
             Rows::Mills | Rows::MillsOnly => b"v3 {",
         };
         let mut rows = data.iter().filter(|(key, _)| key.starts_with(b"rows\0"));
         assert!(rows.all(|(_, value)| value.starts_with(start)), "a row is not converted");
-        if self.active.1 == TagIndex::Staged {
+
+        // A staged index has an entry for each row, and a list of the tags that are not unique.
+        if self.active.tag_index == TagIndex::Staged {
             let entry = |(key, row): (&u32, &Row)| [&[row.tag][..], &key.to_be_bytes()].concat();
             let entries: BTreeSet<_> = self.rows.iter().map(entry).collect();
             assert_eq!(keys(b"rows-by-tag\0"), Vec::from_iter(entries));
@@ -148,29 +173,32 @@ impl Model {
 }
 
 /// Prints the history if the test fails.
-struct History(u64, Vec<Action>);
+struct History {
+    seed: u64,
+    actions: Vec<Action>,
+}
 
 impl Drop for History {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
                 "QUORATE_SEED={} QUORATE_CASES=1 repeats these actions: {:?}",
-                self.0, self.1
+                self.seed, self.actions
             );
         }
     }
 }
 
+/// Runs random histories in the model and in one or two libraries, and compares them after each action.
 fn compare(libraries: &mut [&mut dyn Library], default_cases: u64) {
     let first = number("QUORATE_SEED", 0);
     for seed in first..first + number("QUORATE_CASES", default_cases) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let mut history = History(seed, Vec::new());
-        let mut model =
-            Model { active: Variant(Rows::Euros, TagIndex::Absent), rows: BTreeMap::new() };
+        let mut history = History { seed, actions: Vec::new() };
+        let mut model = Model { active: Variant::FIRST, rows: BTreeMap::new() };
         libraries.iter_mut().for_each(|library| library.start());
         for action in (0..ACTIONS).map(|_| draw(&mut random)).chain([Action::Settle]) {
-            history.1.push(action);
+            history.actions.push(action);
             model.run(action, libraries);
             libraries.iter_mut().for_each(|library| assert_eq!(library.view(), model.view()));
             if let [one, other] = libraries {

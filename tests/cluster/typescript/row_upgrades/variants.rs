@@ -1,4 +1,8 @@
-//! The same twelve versions of a module in Rust and in TypeScript, each in its simulator.
+//! Twelve variants of one module, written in Rust and in TypeScript, for the model test in `model.rs`.
+//!
+//! The module has a table of rows with an amount, a tag and an owner. A variant combines one of four versions of
+//! the rows ([`Rows`]) with one of three states of the index by tag ([`TagIndex`]). [`Library`] runs the variants
+//! of one language in the simulator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +17,16 @@ use serde_json::Value;
 
 use crate::typescript::project::Project;
 
+/// The versions of the rows, named after the unit of their amounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rows {
+    /// Version 1.
     Euros,
     /// Version 2 multiplies the amounts by 100.
     Cents,
     /// Version 3 multiplies them by 10, and adds a field.
     Mills,
-    /// The same, but it no longer reads version 1.
+    /// Version 3 without the upgrade from version 1, so it cannot read rows in euros.
     MillsOnly,
 }
 
@@ -28,7 +34,9 @@ pub(super) enum Rows {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TagIndex {
     Absent,
+    /// The index is filled in the background. Queries cannot read it yet, and it tolerates duplicates.
     Staged,
+    /// The index is complete, and refuses duplicates.
     Readable,
 }
 
@@ -37,19 +45,30 @@ pub(super) const TAG_INDEXES: [TagIndex; 3] =
     [TagIndex::Absent, TagIndex::Staged, TagIndex::Readable];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Variant(pub(super) Rows, pub(super) TagIndex);
+pub(super) struct Variant {
+    pub(super) rows: Rows,
+    pub(super) tag_index: TagIndex,
+}
 
+impl Variant {
+    /// The variant with which each history begins.
+    pub(super) const FIRST: Self = Self { rows: Rows::Euros, tag_index: TagIndex::Absent };
+}
+
+/// All stored keys and values of a module.
 pub(super) type Data = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// A simulation that can run each variant, with the library of one language.
 pub(super) trait Library {
     /// Begins with empty data and the first variant.
     fn start(&mut self);
 
+    /// Activates a variant over the current data. Returns the reason if it is refused.
     fn deploy(&mut self, variant: Variant) -> Result<(), String>;
 
     fn machine(&mut self) -> &mut SimMachine;
 
-    /// Returns the code of a refusal.
+    /// Runs a command. Returns the error code if the module refuses it.
     fn call(&mut self, command: &Value) -> Option<u32> {
         let result =
             self.machine().command_without_session(command.to_string().as_bytes()).unwrap();
@@ -61,6 +80,7 @@ pub(super) trait Library {
         serde_json::from_slice(&self.machine().query(None, br#""view""#).unwrap().unwrap()).unwrap()
     }
 
+    /// Lets simulated time pass, so that timers run the background work.
     fn advance(&mut self, milliseconds: u64) {
         self.machine().advance(Duration::from_millis(milliseconds)).unwrap();
         assert_eq!(self.machine().failed_hooks(), []);
@@ -71,6 +91,7 @@ pub(super) trait Library {
     }
 }
 
+/// A row of versions 1 and 2.
 #[derive(Serialize, Deserialize)]
 struct Row {
     amount: u64,
@@ -78,6 +99,7 @@ struct Row {
     owner: u8,
 }
 
+/// A row of version 3.
 #[derive(Serialize, Deserialize)]
 struct LaterRow {
     amount: u64,
@@ -99,6 +121,10 @@ const MILLS: Upgrade<Row, LaterRow> =
     Upgrade::new(3, |row: Row| LaterRow { amount: 10 * row.amount, ..row.into() })
         .back(|LaterRow { amount, tag, owner, .. }| Row { amount: amount / 10, tag, owner });
 
+/// Declares one variant in Rust, as `$name::Module`.
+///
+/// `$version` is its state version, `$index` the constant of its index by tag, if any, and `$versions` the method
+/// calls that declare the upgrades of the table.
 macro_rules! variant {
     ($name:ident, $version:literal, $row:ty, [$($index:ident)?], $($versions:tt)*) => {
         #[allow(dead_code, reason = "a variant has at most one index of the tag")]
@@ -140,6 +166,7 @@ macro_rules! variant {
     };
 }
 
+/// Declares the three variants for one version of the rows, one for each [`TagIndex`].
 macro_rules! variants {
     ([$absent:ident $staged:ident $readable:ident], $version:literal, $row:ty, $($versions:tt)*) => {
         variant!($absent, $version, $row, [], $($versions)*);
@@ -153,7 +180,8 @@ variants!([cents cents_staged cents_readable], 2, Row, .upgrades(&[&CENTS]));
 variants!([mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&CENTS, &MILLS]));
 variants!([only only_staged only_readable], 3, LaterRow, .version(2).upgrades(&[&MILLS]));
 
-/// A simulation of any of these modules.
+/// A simulation of any variant in Rust. `Sim<M>` has its module in its type, so a deployment replaces the whole
+/// value.
 trait Running {
     fn deploy(self: Box<Self>, variant: Variant) -> (Box<dyn Running>, Result<(), String>);
 
@@ -163,8 +191,9 @@ trait Running {
 impl<M: 'static> Running for Sim<M> {
     fn deploy(
         self: Box<Self>,
-        Variant(rows, index): Variant,
+        Variant { rows, tag_index: index }: Variant,
     ) -> (Box<dyn Running>, Result<(), String>) {
+        // Turns the value of the variant into the type of its module.
         macro_rules! choose {
             ($($rows:ident: $absent:ident $staged:ident $readable:ident,)*) => {
                 match (rows, index) {
@@ -189,6 +218,7 @@ impl<M: 'static> Running for Sim<M> {
     }
 }
 
+/// Deploys the module `N`. Returns the simulation, which still runs `M` if the deployment was refused.
 fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
     sim: Sim<M>,
 ) -> (Box<dyn Running>, Result<(), String>) {
@@ -198,6 +228,7 @@ fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
     }
 }
 
+/// The variants in Rust, which run natively. Empty before [`Library::start`].
 #[derive(Default)]
 pub(super) struct InRust(Option<Box<dyn Running>>);
 
@@ -217,6 +248,7 @@ impl Library for InRust {
     }
 }
 
+/// The source of all variants in TypeScript. [`source`] replaces the placeholders in capitals.
 const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
 
 const fields = { amount: t.uint(), tag: t.u8(), owner: t.u8() };
@@ -247,7 +279,8 @@ const TO_CENTS: &str = ".upgrade(2, Row, (row) => ({ ...row, amount: 100 * row.a
 const TO_MILLS: &str = ".upgrade(3, Row, (row) => ({ ...row, amount: 10 * row.amount, room: 1 }), \
                         { back: ({ room, ...row }) => ({ ...row, amount: row.amount / 10 }) })";
 
-fn source(Variant(rows, index): Variant) -> String {
+/// Returns the source of a variant in TypeScript.
+fn source(Variant { rows, tag_index: index }: Variant) -> String {
     let (state_version, versions) = match rows {
         Rows::Euros => (1, String::new()),
         Rows::Cents => (2, TO_CENTS.to_owned()),
@@ -256,29 +289,30 @@ fn source(Variant(rows, index): Variant) -> String {
     };
     let options = format!("{{ unique: true, staged: {} }}", index == TagIndex::Staged);
     let tag_index = format!(r#".index("byTag", t.u8(), (row) => row.tag, {options})"#);
+    let by_tag = if index == TagIndex::Readable { "...rows.byTag.entries(cx)" } else { "" };
     SOURCE
         .replace("ROW_TYPE", if state_version == 3 { "LaterRow" } else { "Row" })
         .replace("ROOM", if state_version == 3 { "room: 1" } else { "" })
         .replace("TAG_INDEX", if index == TagIndex::Absent { "" } else { &tag_index })
-        .replace(
-            "BY_TAG",
-            if index == TagIndex::Readable { "...rows.byTag.entries(cx)" } else { "" },
-        )
+        .replace("BY_TAG", by_tag)
         .replace("VERSIONS", &versions)
         .replace("STATE_VERSION", &state_version.to_string())
 }
 
+/// The variants in TypeScript, which run in the engine.
 pub(super) struct InTypeScript {
+    /// Knows the code of each variant by its [`name`].
     builder: Builder,
     machine: Option<SimMachine>,
 }
 
-/// Returns the bytes that stand for the code of a variant.
+/// Returns the short name that stands in for the code of a variant in the simulator.
 fn name(variant: Variant) -> Vec<u8> {
     format!("{variant:?}").into_bytes()
 }
 
 impl InTypeScript {
+    /// Builds all twelve variants.
     pub(super) fn build() -> Self {
         // This compiler translates QuickJS only once for all variants.
         let quorate = quorate_binary(Profile::current()).unwrap();
@@ -291,10 +325,10 @@ impl InTypeScript {
 
         let project = Project::counter();
         for rows in ROWS {
-            for variant in TAG_INDEXES.map(|index| Variant(rows, index)) {
+            for variant in TAG_INDEXES.map(|tag_index| Variant { rows, tag_index }) {
                 project.set_module(&source(variant));
-                builder =
-                    builder.stand_in(&name(variant), &std::fs::read(project.build()).unwrap());
+                let code = std::fs::read(project.build()).unwrap();
+                builder = builder.stand_in(&name(variant), &code);
             }
         }
         Self { builder, machine: None }
@@ -303,7 +337,7 @@ impl InTypeScript {
 
 impl Library for InTypeScript {
     fn start(&mut self) {
-        let first = name(Variant(Rows::Euros, TagIndex::Absent));
+        let first = name(Variant::FIRST);
         self.machine = Some(self.builder.clone().code(&first).unwrap().into_machine());
     }
 

@@ -1,11 +1,14 @@
-//! Draws a table and a sequence of writes, and writes the program that checks each read.
+//! Generates one random case for `values.rs`: a program in JavaScript, and the data that it must leave.
+//!
+//! The program declares a table with random types and three indexes, and writes to it. Meanwhile, [`Table`] applies
+//! the same writes to a map in Rust, and so can add the expected result of each read to the program.
 
 use std::collections::BTreeMap;
 
 use super::types::{Drawn, Random, Type, joined};
 
 const WRITES: usize = 8;
-/// The properties and stored names of the indexes.
+/// For each index, its property in JavaScript and its name in the stored keys.
 const INDEXES: [(&str, &str); 3] =
     [("byA", "rows-by-a"), ("byB", "rows-by-b"), ("byTags", "rows-by-tags")];
 
@@ -25,12 +28,13 @@ impl Case {
         table.check_indexes(&mut random);
         let mut case = Self { data: table.data(), program: table.lines.join("\n") };
 
-        // Two random types may overlap. Then the library may refuse a value, but must not change it.
+        // The variants of a random union may overlap. Then the library may refuse a value, but must not change it.
         let union = Type::Union(vec![random.any_type(1), random.any_type(1)]);
         let values = joined((0..4).map(|_| random.value(&union).read));
         let union = union.source();
-        case.program +=
-            &format!("\nfor (const it of [{values}]) expectKeptOrAmbiguous(cx, {union}, it);");
+        case.program += &format!(
+            "\nfor (const value of [{values}]) expectKeptOrAmbiguous(cx, {union}, value);"
+        );
         case
     }
 }
@@ -42,28 +46,36 @@ struct Row {
     fields: [Option<Vec<u8>>; 3],
 }
 
+/// The model of the table, and the program so far. A row has the fields `a`, `b` (optional), `value`, and maybe
+/// `tags`.
 struct Table {
-    /// There are few keys and fields, so that writes meet each other.
+    /// The candidates for the key and for the indexed fields. There are few, so that writes collide.
     keys: Vec<Drawn>,
     a_fields: Vec<Drawn>,
     b_fields: Vec<Drawn>,
     value_type: Type,
-    /// The position of the unique index, if there is such a position.
+    /// The position of the unique index in [`INDEXES`]. If it is out of range, no index is unique.
     unique: usize,
-    /// The runtime leaves a row with a record to the library, so only some tables have one.
+    /// Whether rows have the record `tags`. The runtime in C leaves such rows to the library, so this covers both
+    /// paths.
     has_tags: bool,
+    /// The rows by their encoded key.
     rows: BTreeMap<Vec<u8>, Row>,
+    /// The lines of the program.
     lines: Vec<String>,
 }
 
 impl Table {
+    /// Draws the types of a table, and starts the program with its declaration.
     fn declare(random: &mut Random) -> Self {
         let types = [(); 3].map(|()| random.key_type());
         let [keys, a_fields, b_fields] =
             types.each_ref().map(|of| (0..5).map(|_| random.value(of)).collect());
         let [key, a, b] = types.each_ref().map(Type::source);
-        let (value_type, unique, has_tags) =
-            (random.any_type(3), random.below(6), random.one_in(2));
+        let value_type = random.any_type(3);
+        let unique = random.below(2 * INDEXES.len());
+        let has_tags = random.one_in(2);
+
         let value = value_type.source();
         let tags = if has_tags { ", tags: t.record(t.null())" } else { "" };
         let declaration = format!(
@@ -74,24 +86,29 @@ const rows = table('rows', {key}, Row)
   .index('byB', {b}, (row) => row.b, unique(1))
   .index('byTags', t.string(), (row) => row.tags && Object.keys(row.tags).join(''), unique(2));"
         );
-        let (rows, lines) = (BTreeMap::new(), vec![declaration]);
+        let rows = BTreeMap::new();
+        let lines = vec![declaration];
         Self { keys, a_fields, b_fields, value_type, unique, has_tags, rows, lines }
     }
 
+    /// Adds a random write to the program and to the model, followed by a check of the row.
     fn write(&mut self, random: &mut Random) {
         let key = random.pick(&self.keys);
         let given = &key.given;
         let line = match random.below(10) {
+            // Delete the row.
             0 | 1 => {
                 self.rows.remove(&key.key);
                 format!("rows.delete(cx, {given});")
             }
+            // Delete up to two rows, from this key on.
             2 => {
-                let deleted: Vec<_> =
-                    self.rows.range(key.key.clone()..).take(2).map(|it| it.0.clone()).collect();
+                let next_rows = self.rows.range(key.key.clone()..).take(2);
+                let deleted: Vec<_> = next_rows.map(|(encoded, _)| encoded.clone()).collect();
                 self.rows.retain(|key, _| !deleted.contains(key));
                 format!("expect(rows.deleteRange(cx, {{ gte: {given} }}, 2), {});", deleted.len())
             }
+            // Try to store a row of the wrong type, which must change nothing.
             3 => {
                 let row = self.row(random, key.clone()).value.given;
                 let set = format!("rows.set(cx, {given}, {{ ...{row}, value: NaN }})");
@@ -103,14 +120,16 @@ const rows = table('rows', {key}, Row)
         self.lines.extend([line, format!("expect(rows.get(cx, {given}), {read});")]);
     }
 
+    /// Draws a row for this key.
     fn row(&self, random: &mut Random, key: Drawn) -> Row {
         let a = random.pick(&self.a_fields);
-        let b = (!random.one_in(3)).then(|| random.pick(&self.b_fields));
+        let b = if random.one_in(3) { None } else { Some(random.pick(&self.b_fields)) };
         let mut fields = [Some(a.key.clone()), b.as_ref().map(|b| b.key.clone()), None];
         let b = b.unwrap_or_else(Drawn::undefined);
         let mut value = vec![("a", a), ("b", b), ("value", random.value(&self.value_type))];
         if self.has_tags {
             let tags: Vec<_> = ["x", "y", "z"].into_iter().filter(|_| random.one_in(2)).collect();
+            // The index has the joined tags as a string, whose encoding ends with these two bytes.
             fields[2] = Some([tags.concat().as_bytes(), b"\0\x01"].concat());
             let entries = tags.into_iter().map(|tag| (tag, random.value(&Type::Null)));
             value.push(("tags", Drawn::record(entries.collect())));
@@ -118,6 +137,7 @@ const rows = table('rows', {key}, Row)
         Row { key, value: Drawn::object(&value), fields }
     }
 
+    /// Returns the statement that stores a row. Stores it in the model too, unless the unique index must refuse it.
     fn set(&mut self, row: Row) -> String {
         let set = format!("rows.set(cx, {}, {})", row.key.given, row.value.given);
         let unique = |row: &Row| row.fields.get(self.unique).cloned().flatten();
@@ -130,50 +150,59 @@ const rows = table('rows', {key}, Row)
     }
 
     /// Builds an index from the rows. Returns the field and the row of each entry, in order.
-    fn index(&self, at: usize) -> Vec<(&[u8], &Row)> {
-        let entries = self.rows.values().filter_map(|row| Some((row.fields[at].as_deref()?, row)));
+    fn index(&self, position: usize) -> Vec<(&[u8], &Row)> {
+        let entries =
+            self.rows.values().filter_map(|row| Some((row.fields[position].as_deref()?, row)));
         let mut entries: Vec<_> = entries.collect();
         entries.sort_by_key(|(field, _)| *field);
         entries
     }
 
+    /// Adds checks of the whole table, of each whole index, and of a random range of the index `byA`.
     fn check_indexes(&mut self, random: &mut Random) {
-        let check = |range: &str, rows: Vec<&Row>| {
+        let expect_entries = |range: &str, rows: Vec<&Row>| {
             let entries =
                 joined(rows.iter().map(|row| format!("[{},{}]", row.key.read, row.value.read)));
             format!("expectRange({range}, [{entries}], {range:?});")
         };
-        let keys = |range: &str, entries: Vec<(&[u8], &Row)>| {
+        let expect_keys = |range: &str, entries: Vec<(&[u8], &Row)>| {
             let keys = joined(entries.iter().map(|(_, row)| row.key.read.clone()));
             format!("expectRange({range}, [{keys}], {range:?});")
         };
-        let mut lines = vec![check("rows.entries(cx)", self.rows.values().collect())];
-        for (at, (property, _)) in INDEXES.iter().enumerate() {
-            lines.push(keys(&format!("rows.{property}.keys(cx)"), self.index(at)));
+
+        let mut lines = vec![expect_entries("rows.entries(cx)", self.rows.values().collect())];
+        for (position, (property, _)) in INDEXES.iter().enumerate() {
+            lines.push(expect_keys(&format!("rows.{property}.keys(cx)"), self.index(position)));
         }
+
         let bound = random.pick(&self.a_fields);
         let kind = random.pick(&["eq", "gt", "gte", "lt", "lte"]);
         let is_within = |field: &[u8]| match field.cmp(&bound.key) {
-            std::cmp::Ordering::Less => kind.starts_with('l'),
-            std::cmp::Ordering::Equal => kind.contains('e'),
-            std::cmp::Ordering::Greater => kind.starts_with('g'),
+            std::cmp::Ordering::Less => matches!(kind, "lt" | "lte"),
+            std::cmp::Ordering::Equal => matches!(kind, "eq" | "gte" | "lte"),
+            std::cmp::Ordering::Greater => matches!(kind, "gt" | "gte"),
         };
         let within = self.index(0).into_iter().filter(|(field, _)| is_within(field));
         lines.push(format!("const bounds = {{ {kind}: {} }};", bound.given));
-        lines.push(check("rows.byA.entries(cx, bounds)", within.map(|(_, row)| row).collect()));
+        lines.push(expect_entries(
+            "rows.byA.entries(cx, bounds)",
+            within.map(|(_, row)| row).collect(),
+        ));
         self.lines.extend(lines);
     }
 
+    /// Returns the keys and values that must be stored: each row as JSON, and each index entry with an empty value.
     fn data(&self) -> BTreeMap<Vec<u8>, String> {
-        let rows = self.rows.iter();
-        let rows =
-            rows.map(|(key, row)| ([b"rows\0".as_slice(), key].concat(), row.value.json.clone()));
-        let entries = INDEXES.iter().enumerate().flat_map(|(at, (_, name))| {
-            let key = move |(field, row): (&[u8], &Row)| {
-                [name.as_bytes(), b"\0", field, &row.key.key].concat()
-            };
-            self.index(at).into_iter().map(key)
-        });
-        rows.chain(entries.map(|key| (key, String::new()))).collect()
+        let mut data = BTreeMap::new();
+        for (key, row) in &self.rows {
+            data.insert([b"rows\0".as_slice(), key].concat(), row.value.json.clone());
+        }
+        for (position, (_, name)) in INDEXES.iter().enumerate() {
+            for (field, row) in self.index(position) {
+                let key = [name.as_bytes(), b"\0", field, &row.key.key].concat();
+                data.insert(key, String::new());
+            }
+        }
+        data
     }
 }

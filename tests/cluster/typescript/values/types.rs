@@ -1,4 +1,8 @@
-//! Random types of the library for TypeScript, and their values. Rust encodes each value and key.
+//! Draws random types of the library for TypeScript, and random values of these types.
+//!
+//! A [`Type`] can print its declaration in JavaScript. A value ([`Drawn`]) has its expression in JavaScript, and
+//! the bytes that the library must store for it. Rust computes these bytes, so the test also shows that both
+//! libraries agree. Values are often at the edges of their types.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +13,23 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-/// Names of fields. They are in the order in which JavaScript lists them.
+/// Names for the fields of objects, in the order in which JavaScript lists them.
 const FIELDS: [&str; 8] = ["2", "10", "id", "a-b", "constructor", "größe", "\"", "valueOf"];
+/// Keys for records.
 const KEYS: [&str; 9] = ["", "9", "10", "a", "__proto__", "toString", "é", "\u{ffff}", "😀"];
 const CHARACTERS: [char; 12] =
     ['a', 'b', '\0', '\u{1}', '\n', '"', '\\', '\u{7f}', 'ÿ', '\u{2028}', '\u{ffff}', '😀'];
 const FLOATS: [f64; 12] =
     [0.0, -0.0, 5.0, 1e-5, 9e-6, 1e15, 1e16, 1e21, 1.152921504606847e18, 0.1, f64::MAX, 5e-324];
+/// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const SAFE_INTEGER_MAX: i64 = (1 << 53) - 1;
 
+/// A type that the library's `t` can declare.
 pub(super) enum Type {
     String,
     Boolean,
     Null,
-    /// The name of its function in `t`.
+    /// An integer, with the name of its function in `t`, such as `u8`.
     Integer(&'static str),
     Float,
     Timestamp,
@@ -46,6 +53,7 @@ pub(super) enum Type {
 }
 
 impl Type {
+    /// Returns the declaration in JavaScript, such as `t.array(t.string())`.
     pub(super) fn source(&self) -> String {
         let list = |types: &[Self]| joined(types.iter().map(Self::source));
         match self {
@@ -67,10 +75,8 @@ impl Type {
             Self::Tuple(items) => format!("t.tuple({})", list(items)),
             Self::Record(item) => format!("t.record({})", item.source()),
             Self::Object(fields) => {
-                format!(
-                    "t.object({})",
-                    literal(fields.iter().map(|(name, it)| (*name, it.source())))
-                )
+                let fields = fields.iter().map(|(name, field)| (*name, field.source()));
+                format!("t.object({})", literal(fields))
             }
             Self::Union(variants) => format!("t.union({})", list(variants)),
             Self::Tree(item) => format!(
@@ -81,20 +87,21 @@ impl Type {
     }
 }
 
-/// A value.
+/// A value, in each form that the test needs.
 #[derive(Clone)]
 pub(super) struct Drawn {
-    /// The expression that the program writes.
+    /// The JavaScript expression that the program stores.
     pub(super) given: String,
-    /// The expression for what it must read then.
+    /// The expression for the value that the program must read back. It can differ from `given`, as with a default.
     pub(super) read: String,
-    /// Empty for a field that is left out.
+    /// The stored JSON. Empty for a field that is left out.
     pub(super) json: String,
     /// The encoding as a key, if its type can be one.
     pub(super) key: Vec<u8>,
 }
 
 impl Drawn {
+    /// Returns a value that is read back as it was given.
     fn new(source: impl ToString, json: impl ToString) -> Self {
         let read = source.to_string();
         Self { given: read.clone(), read, json: json.to_string(), key: Vec::new() }
@@ -113,28 +120,30 @@ impl Drawn {
         Self::new("undefined", Value::Null)
     }
 
+    /// Returns an array or a tuple.
     fn list(items: &[Self]) -> Self {
         let list = |part: fn(&Self) -> String| format!("[{}]", joined(items.iter().map(part)));
         Self {
-            given: list(|it| it.given.clone()),
-            read: list(|it| it.read.clone()),
-            json: list(|it| it.json.clone()),
-            key: items.iter().flat_map(|it| it.key.clone()).collect(),
+            given: list(|item| item.given.clone()),
+            read: list(|item| item.read.clone()),
+            json: list(|item| item.json.clone()),
+            key: items.iter().flat_map(|item| item.key.clone()).collect(),
         }
     }
 
-    /// The program gives the fields in the opposite order.
+    /// Returns an object. The program gives its fields in reverse order, which must not affect the stored JSON.
     pub(super) fn object(fields: &[(&str, Self)]) -> Self {
-        let written = fields.iter().filter(|(_, it)| !it.json.is_empty());
-        let written = written.map(|(name, it)| format!("{}:{}", json!(name), it.json));
+        let written = fields.iter().filter(|(_, field)| !field.json.is_empty());
+        let written = written.map(|(name, field)| format!("{}:{}", json!(name), field.json));
         Self {
-            given: literal(fields.iter().rev().map(|(name, it)| (*name, it.given.clone()))),
-            read: literal(fields.iter().map(|(name, it)| (*name, it.read.clone()))),
+            given: literal(fields.iter().rev().map(|(name, field)| (*name, field.given.clone()))),
+            read: literal(fields.iter().map(|(name, field)| (*name, field.read.clone()))),
             json: format!("{{{}}}", joined(written)),
             key: Vec::new(),
         }
     }
 
+    /// Returns a record, whose entries are stored in the order of their keys.
     pub(super) fn record(entries: BTreeMap<&str, Self>) -> Self {
         let object = Self::object(&Vec::from_iter(entries));
         Self { read: format!("record({})", object.read), ..object }
@@ -145,11 +154,12 @@ pub(super) fn joined(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
-/// The brackets make `__proto__` a name like any other.
+/// Returns an object literal. The names are in brackets, which makes `__proto__` a name like any other.
 fn literal<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> String {
     format!("{{{}}}", joined(fields.map(|(name, value)| format!("[{}]:{value}", json!(name)))))
 }
 
+/// Draws types and values from a seed.
 pub(super) struct Random(ChaCha8Rng);
 
 impl Random {
@@ -169,10 +179,12 @@ impl Random {
         items[self.below(items.len())].clone()
     }
 
+    /// Draws between `min` and `min + 2` items.
     fn some<T>(&mut self, min: usize, mut draw: impl FnMut(&mut Self) -> T) -> Vec<T> {
         (0..min + self.below(3)).map(|_| draw(self)).collect()
     }
 
+    /// Draws a type that can be the key of a table or of an index.
     pub(super) fn key_type(&mut self) -> Type {
         match self.below(9) {
             0 => Type::String,
@@ -187,18 +199,19 @@ impl Random {
         }
     }
 
+    /// Draws a type that is nested at most about `depth` levels deep.
     pub(super) fn any_type(&mut self, depth: usize) -> Type {
         match self.below(12) {
             0 => Type::Null,
             1 => Type::Json,
-            2 => Type::Optional(self.solid_type(depth).into()),
-            3 => Type::Nullable(self.solid_type(depth).into()),
-            _ => self.solid_type(depth),
+            2 => Type::Optional(self.non_null_type(depth).into()),
+            3 => Type::Nullable(self.non_null_type(depth).into()),
+            _ => self.non_null_type(depth),
         }
     }
 
     /// Returns a type that has neither null nor undefined.
-    fn solid_type(&mut self, depth: usize) -> Type {
+    fn non_null_type(&mut self, depth: usize) -> Type {
         let inner = depth.saturating_sub(1);
         match self.below(if depth == 0 { 3 } else { 12 }) {
             0 => Type::Float,
@@ -207,31 +220,39 @@ impl Random {
             4 => Type::Tuple(self.some(1, |random| random.any_type(inner))),
             5 => Type::Record(self.any_type(inner).into()),
             6 => Type::Tree(self.any_type(inner).into()),
+            // A union whose objects differ in a tag.
             7 => {
                 let mut tagged = |tag| {
                     Type::Object(vec![("kind", Type::Literal(tag)), ("x", self.field_type(inner))])
                 };
                 Type::Union(vec![tagged("a"), Type::Literal("b"), tagged("c")])
             }
-            // The variants differ only below their first level.
+            // A union whose variants differ only below their first level.
             8 => {
                 let narrow = vec![("a", Type::String)];
-                let wide = vec![("a", Type::String), ("b", self.solid_type(inner))];
+                let wide = vec![("a", Type::String), ("b", self.non_null_type(inner))];
                 let variants = if self.one_in(4) { [wide, narrow] } else { [narrow, wide] };
-                Type::Union(variants.map(|it| Type::Object(vec![("x", Type::Object(it))])).into())
+                let nest = |fields| Type::Object(vec![("x", Type::Object(fields))]);
+                Type::Union(variants.map(nest).into())
             }
             _ => {
-                let field = |name| self.one_in(3).then(|| (name, self.field_type(inner)));
-                Type::Object(FIELDS.into_iter().filter_map(field).collect())
+                let mut fields = Vec::new();
+                for name in FIELDS {
+                    if self.one_in(3) {
+                        fields.push((name, self.field_type(inner)));
+                    }
+                }
+                Type::Object(fields)
             }
         }
     }
 
+    /// Draws the type of a field, which may also be a patch or have a default.
     fn field_type(&mut self, depth: usize) -> Type {
         match self.below(6) {
             0 => Type::Patch(self.any_type(depth).into()),
             1 => {
-                let inner = self.solid_type(depth);
+                let inner = self.non_null_type(depth);
                 let value = self.value(&inner);
                 Type::Default(inner.into(), value)
             }
@@ -239,11 +260,13 @@ impl Random {
         }
     }
 
+    /// Draws a value of a type.
     pub(super) fn value(&mut self, of: &Type) -> Drawn {
         let null = Drawn::new("null", Value::Null);
         match of {
             Type::String => {
-                Drawn::text(&String::from_iter(self.some(0, |it| it.pick(&CHARACTERS))))
+                let characters = self.some(0, |random| random.pick(&CHARACTERS));
+                Drawn::text(&String::from_iter(characters))
             }
             Type::Boolean => {
                 let value = self.one_in(2);
@@ -261,7 +284,7 @@ impl Random {
                 Drawn::new(json!(value), json!(value)).with_key(&value)
             }
             Type::Bytes => {
-                let value = self.some(0, |it| it.pick(&[0_u8, 1, 62, 251, 255]));
+                let value = self.some(0, |random| random.pick(&[0_u8, 1, 62, 251, 255]));
                 let source = format!("new Uint8Array({value:?})");
                 Drawn::new(source, json!(STANDARD.encode(&value))).with_key(&value)
             }
@@ -283,14 +306,17 @@ impl Random {
             Type::Optional(inner) | Type::Nullable(inner) | Type::Default(inner, _) => {
                 self.value(inner)
             }
-            Type::Array(item) => Drawn::list(&self.some(0, |it| it.value(item))),
+            Type::Array(item) => Drawn::list(&self.some(0, |random| random.value(item))),
             Type::Tuple(items) => {
-                Drawn::list(&Vec::from_iter(items.iter().map(|it| self.value(it))))
+                let values: Vec<_> = items.iter().map(|item| self.value(item)).collect();
+                Drawn::list(&values)
             }
-            Type::Record(item) => Drawn::record(self.entries(|it| it.value(item))),
-            Type::Object(fields) => Drawn::object(&Vec::from_iter(
-                fields.iter().map(|(name, it)| (*name, self.value(it))),
-            )),
+            Type::Record(item) => Drawn::record(self.entries(|random| random.value(item))),
+            Type::Object(fields) => {
+                let values: Vec<_> =
+                    fields.iter().map(|(name, field)| (*name, self.value(field))).collect();
+                Drawn::object(&values)
+            }
             Type::Union(variants) => {
                 let variant = &variants[self.below(variants.len())];
                 self.value(variant)
@@ -299,20 +325,24 @@ impl Random {
         }
     }
 
+    /// Draws up to two entries for a record.
     fn entries(
         &mut self,
         mut draw: impl FnMut(&mut Self) -> Drawn,
     ) -> BTreeMap<&'static str, Drawn> {
-        self.some(0, |it| (it.pick(&KEYS), draw(it))).into_iter().collect()
+        self.some(0, |random| (random.pick(&KEYS), draw(random))).into_iter().collect()
     }
 
     fn tree(&mut self, item: &Type, depth: usize) -> Drawn {
-        let children =
-            if depth == 0 { Vec::new() } else { self.some(0, |it| it.tree(item, depth - 1)) };
+        let children = if depth == 0 {
+            Vec::new()
+        } else {
+            self.some(0, |random| random.tree(item, depth - 1))
+        };
         Drawn::object(&[("item", self.value(item)), ("children", Drawn::list(&children))])
     }
 
-    /// Returns bits that are often at an end of an integer type.
+    /// Draws 64 bits, which are often at or next to a limit of an integer type.
     fn bits(&mut self) -> u64 {
         let edge = 1_u64 << self.pick(&[0_u32, 7, 15, 31, 53, 63]);
         let any = self.0.next_u64();
@@ -320,6 +350,7 @@ impl Random {
     }
 
     fn integer(&mut self, name: &str) -> Drawn {
+        // The suffix `n` makes the expression a `bigint`.
         fn drawn(value: impl EncodeKey + std::fmt::Display, suffix: &str) -> Drawn {
             Drawn::new(format!("{value}{suffix}"), &value).with_key(&value)
         }
@@ -338,33 +369,42 @@ impl Random {
         }
     }
 
+    /// Draws a sum of prices, a random finite number, a special one, or a large integer.
     fn float(&mut self) -> f64 {
         let mut price = || self.below(100_000) as f64 / 100.0;
         let sum = price() + price();
-        let any = Some(f64::from_bits(self.0.next_u64())).filter(|it| it.is_finite());
-        let (special, wide) = (self.pick(&FLOATS), self.bits() as f64);
-        let value = self.pick(&[sum, any.unwrap_or_default(), special, wide]);
+        let any = f64::from_bits(self.0.next_u64());
+        let finite = if any.is_finite() { any } else { 0.0 };
+        let special = self.pick(&FLOATS);
+        let large_integer = self.bits() as f64;
+        let value = self.pick(&[sum, finite, special, large_integer]);
+
+        // The expected JSON is only right if serde_json itself keeps the number.
         let read: f64 = serde_json::from_str(&json!(value).to_string()).unwrap();
         assert_eq!(read.to_bits(), value.to_bits(), "serde_json reads {value} as another number");
         value
     }
 
+    /// Draws a timestamp. JavaScript has it in milliseconds, so one in the far future has no fraction.
     fn timestamp(&mut self) -> Drawn {
         let is_far = self.one_in(4);
         let micros = if is_far { (self.bits() >> 11) * 1000 } else { self.bits() >> 12 };
         let value = Timestamp::from_micros(micros);
         let source = format!("{}.{:03}", micros / 1000, micros % 1000);
         let drawn = Drawn::new(&source, json!(value)).with_key(&value);
-        // A timestamp has whole microseconds.
+        // A timestamp has whole microseconds. So a further digit, where the number has room for one, must be
+        // dropped.
         if micros < 1 << 40 { Drawn { given: format!("{source}3"), ..drawn } } else { drawn }
     }
 
+    /// Draws a value of `t.json()`.
     fn json(&mut self, depth: usize) -> Drawn {
         match self.below(if depth == 0 { 6 } else { 9 }) {
             0 => self.value(&Type::Null),
             1 => self.value(&Type::Boolean),
             2 => self.value(&Type::String),
             3 => self.integer("int"),
+            // An integer that is too large for a `number`.
             4 => {
                 let value = self.bits() | (1 << 53);
                 Drawn::new(format!("{value}n"), value)
@@ -374,13 +414,11 @@ impl Random {
                 let value = self.float();
                 let is_integer = (value as i64 as f64).to_bits() == value.to_bits()
                     && value.abs() <= SAFE_INTEGER_MAX as f64;
-                Drawn::new(
-                    format!("{value:e}"),
-                    if is_integer { json!(value as i64) } else { json!(value) },
-                )
+                let stored = if is_integer { json!(value as i64) } else { json!(value) };
+                Drawn::new(format!("{value:e}"), stored)
             }
-            6 => Drawn::list(&self.some(0, |it| it.json(depth - 1))),
-            _ => Drawn::object(&Vec::from_iter(self.entries(|it| it.json(depth - 1)))),
+            6 => Drawn::list(&self.some(0, |random| random.json(depth - 1))),
+            _ => Drawn::object(&Vec::from_iter(self.entries(|random| random.json(depth - 1)))),
         }
     }
 }

@@ -1,4 +1,6 @@
-# The amount of a charge says what to do; see ../workers.rs.
+# The workers in Python for ../workers.rs, which explains what each amount of a charge means.
+#
+# Usage: main.py URL [async]. `client.py` is generated from the module.
 
 import asyncio
 import sys
@@ -8,9 +10,11 @@ from client import AsyncPayments, ChargesJobResult, ChargesPayload, JobAttempt, 
 
 
 def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
+    """Handles a job in a thread."""
     amount = payload["amount"]
     print("began", amount, flush=True)
     if amount == 2 and job.attempt == 1:
+        # Even this exception, which Python treats specially, is a failed attempt.
         raise StopIteration
     if amount == 3:
         job.give_up("declined")
@@ -20,11 +24,13 @@ def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
 
 
 async def charge_in_loop(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
+    """Handles a job in the event loop. Only the amounts 5 and 6 come here."""
     print("began", payload["amount"], flush=True)
     if payload["amount"] == 6 and job.attempt == 1:
         sys.exit(1)
     if payload["amount"] == 6:
         raise asyncio.CancelledError
+    # This blocks the event loop for longer than the lease.
     time.sleep(4)
     return {"receipt": f"attempt {job.attempt}"}
 

@@ -1,4 +1,8 @@
-//! Nodes that lose their disk, and come back in their seat.
+//! Simulates nodes that lose their disk, and replace themselves in their seat.
+//!
+//! A wiped node goes through three states. First it *waits*: it runs with an empty disk, under the number of its seat, and is in
+//! `Cluster::waiting`. Then the leader *admits* it, and it stores its new id. [`Cluster::tend_seats`] notices that, and restarts
+//! it as an ordinary node in `Cluster::nodes`, as `quorate serve` would. It can lose power at any of these points.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +16,10 @@ use super::{Cluster, Node, START_TIME};
 use crate::memory::Host;
 use crate::simulation::trace::Party;
 
-/// A node with a new disk that belongs to no cluster.
+/// A node with a new disk, which has no id yet.
 pub(super) struct Waiting {
     node: Node,
-    /// The running node, and the addresses of the peers in its configuration.
+    /// The running node, and the addresses of the peers in its configuration. `None` after a loss of power.
     running: Option<(Host, BTreeMap<u64, String>)>,
 }
 
@@ -24,21 +28,26 @@ impl Cluster {
     /// The cluster then survives the loss of one disk.
     pub fn settled_voters(&self) -> Option<Vec<u64>> {
         let leader = self.group(self.leader()?)?;
-        let (plan, membership) = (self.plan()?, leader.consensus().membership());
+        let plan = self.plan()?;
+        let membership = leader.consensus().membership();
         let status = leader.consensus().status();
         let voters = membership.voters.newest();
-        let is_settled = membership.is_committed
-            && !membership.voters.is_joint()
-            && status.has_committed
-            && voters.len() >= 3
-            && membership.members.len() <= voters.len() + 1
-            && plan.members.values().all(|planned| planned.replaces == 0)
-            && plan.members.keys().eq(membership.members.keys())
-            && plan.members.keys().copied().eq(self.running().map(|(id, _)| id))
-            && self
-                .running()
-                .all(|(_, group)| group.consensus().membership().voters == membership.voters);
-        is_settled.then(|| voters.into_iter().collect())
+
+        let is_committed =
+            membership.is_committed && !membership.voters.is_joint() && status.has_committed;
+        // One spare node without a vote is normal.
+        let has_enough_voters = voters.len() >= 3 && membership.members.len() <= voters.len() + 1;
+        let is_as_planned = plan.members.values().all(|planned| planned.replaces == 0)
+            && plan.members.keys().eq(membership.members.keys());
+        let all_run = plan.members.keys().copied().eq(self.running().map(|(id, _)| id));
+        let all_agree = self
+            .running()
+            .all(|(_, group)| group.consensus().membership().voters == membership.voters);
+        if is_committed && has_enough_voters && is_as_planned && all_run && all_agree {
+            Some(voters.into_iter().collect())
+        } else {
+            None
+        }
     }
 
     /// Ends a node, and starts it with an empty disk at the same address.
@@ -58,7 +67,7 @@ impl Cluster {
         self.nodes.iter().find(|(_, node)| node.seat == Some(seat)).map(|(id, _)| *id)
     }
 
-    /// Returns true if a planned node without a server belongs to a seat that was wiped.
+    /// Returns true if the seat of the lost node `id` has a waiting node or a successor, so that no operator must remove it.
     pub(super) fn heals_itself(&self, id: u64) -> bool {
         let seat = seat_of(id);
         self.waiting.contains_key(&seat) || self.successor_in(seat).is_some_and(|new| new > id)
@@ -75,6 +84,7 @@ impl Cluster {
         }
     }
 
+    /// Keeps, loses or tears each write that was not synced, at random.
     fn cut_power(&mut self, disk: &MemoryDisk) {
         disk.lose_power(&mut |below| (self.random.next_u64() % below as u64) as usize);
     }
@@ -85,7 +95,7 @@ impl Cluster {
             if let Some((host, peers)) = waiting.running.take() {
                 let is_admitted = host.group.formation().admitted().now_or_never().is_some();
                 let has_joined = host.group.local_node().cluster() != [0; 16];
-                // An operator tells the node where its peers have moved.
+                // Leave the node waiting, unless its peers have moved. An operator would then restart it with their new addresses.
                 if !is_admitted && !has_joined && peers == self.peers() {
                     waiting.running = Some((host, peers));
                     self.waiting.insert(seat, waiting);
@@ -95,6 +105,7 @@ impl Cluster {
                     self.invariants.check_disk(seat);
                 }
                 self.network.remove(&host.address);
+                // Like `kill -9`: the disk keeps all writes.
                 host.disk.lose_power(&mut |_| 1);
                 host.switch_off().await;
             }
@@ -103,20 +114,22 @@ impl Cluster {
         }
     }
 
+    /// Starts the node of a seat: as a waiting node if its disk has no id yet, and otherwise as a member.
     async fn start_in_seat(&mut self, seat: u64, mut node: Node) {
         let id = id_in_seat(&node.disk, seat).expect("the data directory is that of the seat");
-        if id == seat {
+        let has_no_id = id == seat;
+        if has_no_id {
             let settings = self.settings_of(seat, &node);
             let settings = quorate_node::Settings { may_form: false, ..settings };
             let (_, started) = self.start_with(settings, 0, node.disk.clone(), START_TIME).await;
             let Some(Ok(host)) = started else {
-                return self
-                    .trace
-                    .violation(format_args!("the node of seat {seat} does not start"));
+                self.trace.violation(format_args!("the node of seat {seat} does not start"));
+                return;
             };
             self.waiting.insert(seat, Waiting { node, running: Some((host, self.peers())) });
             return;
         }
+
         self.trace.event(Party::Node(id), format_args!("has taken seat {seat}"));
         self.trace.count("seat taken");
         // The former node may have had the wrong clock.
@@ -130,8 +143,10 @@ impl Cluster {
         self.start(id).await;
     }
 
-    /// Cuts the power while a node replaces the files with which it has waited.
+    /// Cuts the power during the first start under a new id, in which the node replaces the files with which it has
+    /// waited. It must not forget the id.
     async fn interrupt_start(&mut self, id: u64, disk: MemoryDisk) {
+        // The disk fails at one of its next 60 changes.
         disk.arm(Some(Fault::Change(self.random.next_u64() % 60)));
         let (driver, started) = self.start_on(id, disk.clone(), START_TIME).await;
         match started {

@@ -1,4 +1,7 @@
-//! Revocations of keys, and faults that could undo them.
+//! Revokes the keys of clients, together with faults that could undo a revocation.
+//!
+//! Each change of the list of clients has a version. A node *confirms* a version once it uses it and has flushed it, and an
+//! operator relies on that. `invariants/access.rs` checks that no node admits a key again after confirming its revocation.
 
 use std::time::Duration;
 
@@ -13,9 +16,10 @@ use super::{Faults, SLOW_SYNC_MAX};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::invariants::access::file;
 
+/// The circumstances of a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Revocation {
-    /// A node loses its power right after it has confirmed.
+    /// A node loses power right after it has confirmed the revocation.
     LosePower,
     /// A node is down, and gets the revocation in a snapshot.
     WhileBehind,
@@ -27,10 +31,11 @@ pub(super) enum Revocation {
 
 /// Time for a leader to acknowledge a change.
 const CHANGE_TIME: Duration = Duration::from_secs(2);
-/// Time for nodes to confirm. Another fault may keep them from it.
+/// Time for nodes to confirm a version. Another fault may prevent that.
 const CONFIRM_TIME: Duration = Duration::from_secs(6);
 
 impl Faults {
+    /// Revokes a key under these circumstances.
     pub(super) async fn revoke_with(&mut self, fault: Revocation, cluster: &mut Cluster) {
         match fault {
             Revocation::LosePower => {
@@ -64,8 +69,10 @@ impl Faults {
             }
             Revocation::Race => {
                 let Some(leader) = leader(cluster) else { return };
-                let (one, other) = (self.plan_change(leader), self.plan_change(leader));
+                let one = self.plan_change(leader);
+                let other = self.plan_change(leader);
                 let both = futures::future::join(send(cluster, one), send(cluster, other));
+                // Both replace the same version, so at most one may succeed.
                 if let (Some(_), Some(version)) = both.await {
                     self.trace
                         .violation(format_args!("access: two changes made version {version}"));
@@ -82,19 +89,22 @@ impl Faults {
         version
     }
 
+    /// Returns a change that revokes a random admitted key, and adds a new one.
     fn plan_change(&mut self, leader: &RaftGroup) -> AccessChange {
         // The disk of the leader may have failed.
         let list = query::access_list(&*leader.state().view()).unwrap_or_default();
         let mut keys = admitted(&file(), &list);
-        let ClientKey { name, key, .. } = keys.swap_remove(self.below(keys.len() as u64) as usize);
-        let new = format!("client-{}", self.below(u64::MAX));
+        let chosen = self.below(keys.len() as u64) as usize;
+        let ClientKey { name, key, .. } = keys.swap_remove(chosen);
+        let new_name = format!("client-{}", self.below(u64::MAX));
         let added = ClientKey {
-            key: *blake3::hash(new.as_bytes()).as_bytes(),
-            name: new,
+            key: *blake3::hash(new_name.as_bytes()).as_bytes(),
+            name: new_name,
             rights: Rights::Client,
             added_by: "operator".to_owned(),
         };
-        let (add, revoke) = (vec![added], vec![RevokedKey { name, key }]);
+        let add = vec![added];
+        let revoke = vec![RevokedKey { name, key }];
         AccessChange { replaces: list.version, cluster_key: [0; 32], add, revoke }
     }
 }
@@ -104,20 +114,25 @@ fn leader(cluster: &Cluster) -> Option<&RaftGroup> {
     cluster.running().find(|(other, _)| *other == id).map(|(_, group)| group)
 }
 
+/// Sends a change to the leader. If that acknowledges it in time, tells the invariants, and returns the new version.
 async fn send(cluster: &Cluster, change: AccessChange) -> Option<u64> {
-    let (leader, key, version) = (leader(cluster)?, change.revoke[0].key, change.replaces + 1);
+    let leader = leader(cluster)?;
+    let key = change.revoke[0].key;
+    let version = change.replaces + 1;
     // The compiler refuses deeper futures, so this one is boxed.
-    timeout(CHANGE_TIME, Box::pin(leader.change_access(change))).await.ok()?.ok()?;
+    let answer = timeout(CHANGE_TIME, Box::pin(leader.change_access(change))).await.ok()?;
+    answer.ok()?;
     let members = leader.consensus().members().into_keys().collect();
     cluster.invariants().key_revoked(key, version, members);
     Some(version)
 }
 
-/// Returns false if the nodes do not all confirm a version in time.
+/// Waits until these nodes have confirmed a version, as an operator does. Returns false if that takes too long.
 async fn confirm(cluster: &Cluster, nodes: &[u64], version: u64) -> bool {
     let has_confirmed = |(id, group): &(u64, &RaftGroup)| {
-        let (node, own) = (group.local_node().name().node, group.access().confirmed_version());
-        nodes.contains(id) && cluster.invariants().access_confirmed(node, own) >= version
+        let node = group.local_node().name().node;
+        let confirmed = group.access().confirmed_version();
+        nodes.contains(id) && cluster.invariants().access_confirmed(node, confirmed) >= version
     };
     let waiting = async {
         while cluster.running().filter(has_confirmed).count() < nodes.len() {

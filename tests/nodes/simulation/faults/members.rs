@@ -49,7 +49,9 @@ impl Faults {
                 cluster.kill(node).await;
                 if self.join(Some(node), cluster).await {
                     let is_replaced = |cluster: &Cluster| {
-                        cluster.membership().is_some_and(|it| !it.voters.contains(node))
+                        cluster
+                            .membership()
+                            .is_some_and(|membership| !membership.voters.contains(node))
                     };
                     if wait_until(cluster, is_replaced).await {
                         self.trace.count("dead node replaced");
@@ -57,8 +59,9 @@ impl Faults {
                 }
             }
             Change::KillLeader => {
-                let is_changing =
-                    |cluster: &Cluster| cluster.membership().is_some_and(|it| it.voters.is_joint());
+                let is_changing = |cluster: &Cluster| {
+                    cluster.membership().is_some_and(|membership| membership.voters.is_joint())
+                };
                 if self.join(Some(node), cluster).await && wait_until(cluster, is_changing).await {
                     self.wait(0, 12).await;
                     let leader = self.leader_or_any(cluster);

@@ -1,4 +1,6 @@
-//! A node loses its disk, and must replace itself in its seat.
+//! Faults in which a voter loses its disk, and must replace itself in its seat.
+//!
+//! `cluster/seats.rs` runs the wiped node. The danger is that it votes with an empty log, as if it were its former self.
 
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use super::Faults;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::trace::Party;
 
+/// The circumstances in which a node loses its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wipe {
     /// Any voter loses its disk, possibly the leader. The next fault may come before it is back.
@@ -20,15 +23,17 @@ pub(super) enum Wipe {
     WithCrash,
 }
 
-/// A repeated kind is more likely.
+/// The choices for a random fault. A kind that is listed twice is twice as likely.
 pub(super) const WIPES: [Wipe; 5] =
     [Wipe::Any, Wipe::WhileOthersLag, Wipe::WhileOthersLag, Wipe::Twice, Wipe::WithCrash];
 
+/// Interval at which [`tend_until`] checks its condition.
 const STEP: Duration = Duration::from_millis(20);
-/// Number of steps in which a cluster settles, or a node takes its seat.
+/// Number of these checks before it stops waiting.
 const STEPS_MAX: u32 = 500;
 
 impl Faults {
+    /// Waits until the cluster can survive the loss of one disk, and then wipes one.
     pub(super) async fn wipe_seat(&mut self, wipe: Wipe, cluster: &mut Cluster) {
         self.heal(cluster).await;
         let Some(voters) = tend_until(cluster, Cluster::settled_voters).await else {
@@ -42,18 +47,25 @@ impl Faults {
         cluster.wipe(node).await;
         match wipe {
             Wipe::Twice => {
-                if let Some(successor) = tend_until(cluster, |it| it.successor_in(seat)).await {
+                let find_successor = |cluster: &Cluster| cluster.successor_in(seat);
+                if let Some(successor) = tend_until(cluster, find_successor).await {
                     self.wait(0, 2_000).await;
                     self.trace.count("successor wiped");
                     cluster.wipe(successor).await;
                 }
             }
             Wipe::WithCrash => {
-                let is_planned = |it: &Cluster| (it.planned() > it.ids().len() + 1).then_some(());
-                tend_until(cluster, is_planned).await;
-                match cluster.leader().filter(|_| self.below(2) == 0) {
-                    Some(leader) => cluster.kill(leader).await,
-                    None => cluster.lose_power_in_seat(seat).await,
+                // The plan then has the running nodes, the wiped one, and its successor.
+                let has_planned_successor = |cluster: &Cluster| {
+                    if cluster.planned() > cluster.ids().len() + 1 { Some(()) } else { None }
+                };
+                tend_until(cluster, has_planned_successor).await;
+                if let Some(leader) = cluster.leader()
+                    && self.below(2) == 0
+                {
+                    cluster.kill(leader).await;
+                } else {
+                    cluster.lose_power_in_seat(seat).await;
                 }
             }
             Wipe::Any | Wipe::WhileOthersLag => {}
@@ -61,32 +73,50 @@ impl Faults {
         self.wait(100, 4_000).await;
     }
 
-    /// If the wiped node voted, it would help a node without the last commands to become the leader.
+    /// Commits commands on a bare majority, wipes one follower of it, and lets that node reach only the nodes that
+    /// lag. If the wiped node voted, it would help one of them to become the leader, and the commands would be lost.
     async fn wipe_while_others_lag(&mut self, mut voters: Vec<u64>, cluster: &mut Cluster) {
         // The leader comes first, and then the other nodes of the smallest majority.
         self.shuffle(&mut voters);
         voters.sort_by_key(|node| Some(*node) != cluster.leader());
         let (current, lagging) = voters.split_at(voters.len() / 2 + 1);
-        self.set_cut(current, lagging, true);
+        self.cut_between(current, lagging);
         self.wait(300, 1_500).await;
         self.wait_for_acknowledgement().await;
 
-        let (wiped, left) = current.split_last().expect("a majority has nodes");
+        let (wiped, others) = current.split_last().expect("a majority has nodes");
         // Until it has a new id, the node runs under the number of its seat.
         let ids = [*wiped, seat_of(*wiped)];
-        self.set_cut(left, &ids, true);
+        self.cut_between(others, &ids);
         cluster.wipe(*wiped).await;
-        self.set_cut(lagging, &ids, false);
+        self.restore_between(lagging, &ids);
         self.trace.count("seat wiped while others lag");
         self.wait(4_000, 7_000).await;
     }
 
-    fn set_cut(&self, side: &[u64], other: &[u64], is_cut: bool) {
-        let links = side.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
-        for (from, to) in links.map(|(from, to)| (Party::Node(from), Party::Node(to))) {
-            if is_cut { self.network.cut(from, to) } else { self.network.restore(from, to) }
+    fn cut_between(&self, side: &[u64], other: &[u64]) {
+        for (from, to) in links_between(side, other) {
+            self.network.cut(from, to);
         }
     }
+
+    fn restore_between(&self, side: &[u64], other: &[u64]) {
+        for (from, to) in links_between(side, other) {
+            self.network.restore(from, to);
+        }
+    }
+}
+
+/// Returns the sender and the receiver of each link between two groups of nodes, in both directions.
+fn links_between(side: &[u64], other: &[u64]) -> Vec<(Party, Party)> {
+    let mut links = Vec::new();
+    for &a in side {
+        for &b in other {
+            links.push((Party::Node(a), Party::Node(b)));
+            links.push((Party::Node(b), Party::Node(a)));
+        }
+    }
+    links
 }
 
 /// Lets waiting nodes take their seats until `find` returns a value. Returns `None` if that takes too long.

@@ -131,26 +131,33 @@ fn search(operations: &[Operation]) -> Option<bool> {
     let mut tried = BTreeSet::from([begin.clone()]);
     let mut prefixes = vec![begin];
     let mut steps = 0;
-    let only_grows = operations.iter().all(|it| matches!(it.effect, Effect::Add(_) | Effect::Read));
+    // This is true for the total, and allows the shortcut below.
+    let only_grows = operations
+        .iter()
+        .all(|operation| matches!(operation.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
         let left = || (prefix.first..operations.len()).filter(|at| !prefix.taken.contains(at));
         if left().all(|at| operations[at].answer.is_none()) {
             return Some(true);
         }
+
         // The next operation must have started before any other one ended.
         let returned = left().map(|at| operations[at].returned).min();
         let returned = returned.expect("operations are left");
         let started: Vec<_> = left().take_while(|at| operations[*at].invoked < returned).collect();
+
         // Additions with an unknown outcome must fill the gap to the next known total. Their order does not matter, so
         // the largest comes first. Without this, the search tries all their subsets.
         let known = left().filter(|_| only_grows).filter_map(|at| operations[at].total_before());
         let Some(gap) = known.min().unwrap_or(prefix.value).checked_sub(prefix.value) else {
             continue;
         };
+        // An addition can be the largest one in the gap if it fits, and if those up to its size can fill the gap.
         let can_be_largest = |amount: u64| {
             let amounts = started.iter().filter_map(|at| operations[*at].unknown_amount());
-            amount <= gap && amounts.filter(|it| *it <= amount).sum::<u64>() >= gap
+            amount <= gap && amounts.filter(|other| *other <= amount).sum::<u64>() >= gap
         };
+
         for &at in &started {
             if only_grows && !operations[at].unknown_amount().is_none_or(can_be_largest) {
                 continue;
@@ -222,7 +229,7 @@ mod tests {
     #[test]
     fn many_small_unknown_additions_do_not_slow_the_search() {
         let unknown = |amount| operation(Effect::Add(amount), 1, u64::MAX, None);
-        let mut operations: Vec<_> = (0..40).map(|it| unknown(100 + it * it)).collect();
+        let mut operations: Vec<_> = (0..40).map(|n| unknown(100 + n * n)).collect();
         operations.insert(0, unknown(1_000_000));
         for (total, is_explained) in [(1_000_000 + 100 + 104, true), (1_000_001, false)] {
             let read = operation(Effect::Read, 2, 3, Some(total));

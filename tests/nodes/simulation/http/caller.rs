@@ -1,5 +1,10 @@
-//! A client that sends commands and queries over HTTP. It believes what each error says about `applied`, and
-//! the checks of the history then show if that was true.
+//! A simulated client that sends random commands and queries over HTTP, to random nodes.
+//!
+//! Each error of the HTTP API says whether the command was `applied`: `no`, `yes` or `unknown`. This client believes
+//! that, and records it in the history. The checks of the history then show whether it was true.
+//!
+//! A command is repeated until an [`Attempt`] is final. Its outcome is unknown if an attempt may have taken effect and the
+//! client cannot safely repeat it: it has no idempotency key, or the key or the session has expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,22 +24,27 @@ use crate::simulation::randomness::generator;
 use crate::simulation::trace::Party;
 use crate::simulation::workload::{REGISTERS, WorkerContext};
 
-const KEY: &str = "idempotency-key";
+/// The header with the idempotency key.
+const KEY_HEADER: &str = "idempotency-key";
 /// The shorter lifetime of an idempotency key.
 const KEY_LIFETIME: Duration = Duration::from_secs(300);
+/// Longest pause between two requests.
 const PAUSE_MS_MAX: u64 = 700;
+/// The time limit of an impatient request. The client then repeats a command while its first attempt is still under way.
+pub(super) const IMPATIENT_TIME: Duration = Duration::from_millis(10);
 
 pub struct Caller {
     pub(super) context: WorkerContext,
     pub(super) id: u64,
     pub(super) name: Party,
-    /// By the token of the user.
+    /// The sequences of numbered commands, by the token of the user. `None` is the client itself.
     pub(super) sequences: BTreeMap<Option<String>, Sequence>,
     random: ChaCha12Rng,
     /// Commands with an idempotency key that the module has executed.
     answered: Vec<SentCommand>,
 }
 
+/// A command that can be repeated with its idempotency key.
 struct SentCommand {
     number: u64,
     request: Request,
@@ -42,11 +52,21 @@ struct SentCommand {
     outcome: Outcome,
 }
 
+/// The answer of a node to one call.
+#[derive(Debug, Clone)]
+pub(super) struct Reply {
+    /// The log index. Only a success has one.
+    pub(super) index: Option<u64>,
+    /// The module's response, or else the problem.
+    pub(super) body: Value,
+}
+
 /// The result of one request with a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     /// The outcome of the command, in all its attempts.
     Final(Outcome),
+    /// This attempt had no effect, and the session in which it could be repeated is gone.
     SessionEnded,
     /// This attempt had no effect, but an earlier one may have had.
     NoEffect,
@@ -57,14 +77,22 @@ pub(super) enum Attempt {
 impl Caller {
     pub fn new(context: WorkerContext, id: u64) -> Self {
         let random = generator(context.seed, 100 + id);
-        let (sequences, answered) = Default::default();
-        Self { context, id, name: Party::Client(id), sequences, random, answered }
+        Self {
+            context,
+            id,
+            name: Party::Client(id),
+            sequences: BTreeMap::new(),
+            random,
+            answered: Vec::new(),
+        }
     }
 
     /// Sends requests until `stop` is set.
     pub async fn run(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
-            let (number, register) = (self.below(1 << 48), self.below(REGISTERS.into()) as u32);
+            let number = self.below(1 << 48);
+            let register = self.below(REGISTERS.into()) as u32;
+            // The width of a range is its weight. The last three arms do their work themselves.
             let action = match self.below(23) {
                 0..7 => Some(Action::Add(number)),
                 7..10 => Some(Action::Put(register, number)),
@@ -98,21 +126,26 @@ impl Caller {
     /// Sends a command, usually until its outcome is known. `session` is the header `Quorate-Session`.
     pub(super) async fn command(&mut self, action: Action, session: Option<String>) -> Outcome {
         let number = self.context.history.invoke(action);
+
+        // The idempotency key is absent, looks like one that a node makes, or is chosen by the client.
         let key = match self.below(3) {
             0 if session.is_none() => None,
             1 => Some(format!("quorate-{number}")),
             _ => Some(format!("order-{number}")),
         };
-        let user = self.any_user().filter(|_| session.is_none());
+        // Users have no sessions.
+        let drawn_user = self.any_user();
+        let user = if session.is_none() { drawn_user } else { None };
         let is_of_user = user.is_some();
-        let headers = [(KEY, key), ("quorate-session", session), ("authorization", user)];
+        let headers = [(KEY_HEADER, key), ("quorate-session", session), ("authorization", user)];
         let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let body = action.encode(number);
         let mut request = Request { path: "/v1/call".into(), headers: headers.collect(), body };
+
         let first_sent = Instant::now();
         let mut may_be_applied = false;
         let outcome = loop {
-            let has_key = request.headers.iter().any(|(name, _)| *name == KEY);
+            let has_key = request.headers.iter().any(|(name, _)| *name == KEY_HEADER);
             match self.attempt(number, &request).await {
                 Attempt::Final(outcome) => break outcome,
                 Attempt::SessionEnded if may_be_applied => break Outcome::Unknown,
@@ -125,7 +158,10 @@ impl Caller {
                 Attempt::Unknown(None) if !has_key => break Outcome::Unknown,
                 Attempt::Unknown(key) => {
                     may_be_applied = true;
-                    request.headers.extend(key.filter(|_| !has_key).map(|key| (KEY, key)));
+                    // Repeat the command with the idempotency key that the node has made for it.
+                    if !has_key && let Some(key) = key {
+                        request.headers.push((KEY_HEADER, key));
+                    }
                     self.context.trace.count("http: command repeated");
                 }
             }
@@ -134,12 +170,13 @@ impl Caller {
             }
             self.pause().await;
         };
+
         self.context.history.outcome(number, outcome);
         if is_of_user && matches!(outcome, Outcome::Applied { .. }) {
             self.context.trace.count("http: command of a user applied");
         }
         if matches!(outcome, Outcome::Applied { .. } | Outcome::Rejected { .. })
-            && request.headers.iter().any(|(name, _)| *name == KEY)
+            && request.headers.iter().any(|(name, _)| *name == KEY_HEADER)
         {
             self.answered.push(SentCommand { number, request, first_sent, outcome });
         }
@@ -171,26 +208,25 @@ impl Caller {
         self.judge(number, result)
     }
 
-    pub(super) fn judge(
-        &self,
-        number: u64,
-        result: Result<(Option<u64>, Value), Failure>,
-    ) -> Attempt {
+    /// Decides what the result of a request means for the command with this number.
+    pub(super) fn judge(&self, number: u64, result: Result<Reply, Failure>) -> Attempt {
         let attempt = match result {
             Err(Failure::NotSent) => Attempt::NoEffect,
             Err(Failure::Lost) => Attempt::Unknown(None),
-            Ok((Some(index), response)) => {
+            Ok(Reply { index: Some(index), body: response }) => {
                 Attempt::Final(Outcome::Applied { response: response.as_u64().unwrap(), index })
             }
-            Ok((None, problem)) => self.believe(number, &problem),
+            Ok(Reply { index: None, body: problem }) => self.believe(number, &problem),
         };
         self.context.trace.event(self.name, format_args!("command {number}: {attempt:?}"));
         attempt
     }
 
+    /// Takes a problem at its word. A combination that the API does not document is a violation.
     fn believe(&self, number: u64, problem: &Value) -> Attempt {
         let text = |field: &str| problem[field].as_str().unwrap_or_default();
-        let (slug, applied) = (text("type").trim_start_matches("urn:quorate:"), text("applied"));
+        let slug = text("type").trim_start_matches("urn:quorate:");
+        let applied = text("applied");
         self.context.trace.count(format_args!("http: applied {applied}"));
         self.context.trace.event(self.name, format_args!("{slug}, applied: {applied}"));
         let had_no_effect = text("attempt") == "not-applied";
@@ -219,58 +255,62 @@ impl Caller {
         }
     }
 
+    /// Sends a query, and records its answer in the history. A failed query has no effect, so it is not recorded.
     async fn read(&mut self, query: Query) {
         let invoked = self.context.trace.tick();
         let headers = Vec::from_iter(self.any_user().map(|user| ("authorization", user)));
         let request = Request { path: "/v1/query".into(), headers, body: query.encode() };
-        if let Ok((Some(index), answer)) = self.exchange(&request).await {
+        if let Ok(Reply { index: Some(index), body: answer }) = self.exchange(&request).await {
             let value = answer["number"].as_u64().expect("a number");
             self.context.trace.event(self.name, format_args!("read {query:?}: {value} at {index}"));
             self.context.history.read(query, invoked, value, index);
         }
     }
 
-    /// Sends a request to any node. Returns the body, and after a success also the log index.
-    async fn exchange(&mut self, request: &Request) -> Result<(Option<u64>, Value), Failure> {
-        // An impatient client repeats a command while its first attempt is still under way.
+    /// Sends a call to a random node. A third of the calls go in a batch.
+    async fn exchange(&mut self, request: &Request) -> Result<Reply, Failure> {
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
-        let time_max = if is_impatient { Duration::from_millis(10) } else { ANSWER_TIME * 2 };
+        let time_max = if is_impatient { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
         let node = self.any_node();
         if self.below(3) == 0 {
-            return self.exchange_gathered(request, node, time_max).await;
+            return self.exchange_batched(request, node, time_max).await;
         }
         let mut response = self.send(request, node, time_max).await?;
         let index = response.header("quorate-index").map(|index| index.parse().unwrap());
-        Ok((index, response.json().await?))
+        Ok(Reply { index, body: response.json().await? })
     }
 
-    /// Sends a call together with another command, which gets only this attempt.
-    async fn exchange_gathered(
+    /// Sends a call in a batch with a second command, which gets only this one attempt. Returns the result of the first.
+    async fn exchange_batched(
         &mut self,
         request: &Request,
         node: u64,
         time_max: Duration,
-    ) -> Result<(Option<u64>, Value), Failure> {
+    ) -> Result<Reply, Failure> {
         let action = Action::Add(self.below(1 << 48));
         let number = self.context.history.invoke(action);
+        // In a batch, the idempotency key is a field of the call instead of a header.
         let (keys, headers): (Vec<_>, _) =
-            request.headers.iter().cloned().partition(|it| it.0 == KEY);
+            request.headers.iter().cloned().partition(|(name, _)| *name == KEY_HEADER);
         let call = |path: &str, key: Option<&String>, body: &[u8]| {
-            let (key, body) = (Value::from(key.cloned()), String::from_utf8_lossy(body));
+            let key = Value::from(key.cloned());
+            let body = String::from_utf8_lossy(body);
             format!(r#"{{"path":"{path}","key":{key},"body":{body}}}"#)
         };
-        let own = call(&request.path, keys.first().map(|it| &it.1), &request.body);
+        let own = call(&request.path, keys.first().map(|(_, key)| key), &request.body);
         let other = call("/v1/call", None, &action.encode(number));
         let body = format!("[{own},{other}]").into();
         let request = Request { path: "/v1/calls".into(), headers, body };
-        let [own, other] =
-            self.send_gathered(&request, 2, node, time_max).await.try_into().unwrap();
+
+        let [own, other] = self.send_batch(&request, 2, node, time_max).await.try_into().unwrap();
         let outcome = match other {
-            Ok((Some(index), response)) => {
+            Ok(Reply { index: Some(index), body: response }) => {
                 self.context.trace.count("http: gathered command applied");
                 Outcome::Applied { response: response.as_u64().unwrap(), index }
             }
-            Ok((None, problem)) if problem["applied"] == "no" => Outcome::NotApplied,
+            Ok(Reply { index: None, body: problem }) if problem["applied"] == "no" => {
+                Outcome::NotApplied
+            }
             Err(Failure::NotSent) => Outcome::NotApplied,
             _ => Outcome::Unknown,
         };
@@ -290,7 +330,12 @@ impl Caller {
 
     /// Returns the token of a user, or in half of the cases none.
     pub(super) fn any_user(&mut self) -> Option<String> {
-        ["ann", "bob"].get(self.below(4) as usize).map(|id| format!("Bearer dev:{id}"))
+        let id = match self.below(4) {
+            0 => "ann",
+            1 => "bob",
+            _ => return None,
+        };
+        Some(format!("Bearer dev:{id}"))
     }
 
     pub(super) fn any_node(&mut self) -> u64 {

@@ -1,5 +1,8 @@
-//! Sends a run of numbered commands that must take effect in order. Their requests overtake each other on the way to
-//! different nodes, and some commands are given up.
+//! The part of [`Caller`] that sends numbered commands, as the generated clients do.
+//!
+//! The commands of one sequence have ascending numbers, and each names the one that it must run `after`. The cluster must apply
+//! them in this order. To test that, their requests overtake each other on the way to different nodes, and the client
+//! abandons some commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +11,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use super::caller::{Attempt, Caller};
+use super::caller::{Attempt, Caller, IMPATIENT_TIME, Reply};
 use super::connection::{Failure, Request};
 use crate::memory::start::ANSWER_TIME;
 use crate::simulation::history::Outcome;
@@ -20,9 +23,18 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 /// The commands of a caller with one token.
 #[derive(Default)]
 pub(super) struct Sequence {
-    numbers: u64,
-    /// Log index and counter after the newest command that was seen to be applied.
-    last_applied: (u64, u64),
+    /// The number of the newest command.
+    last_number: u64,
+    /// The position of the newest command that was seen to be applied.
+    last_applied: Position,
+}
+
+/// Says when a command was applied, compared with the others.
+#[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    index: u64,
+    /// The module's total after the command. Each command raises it, so it orders those of one entry.
+    total: u64,
 }
 
 struct NumberedCommand {
@@ -30,10 +42,12 @@ struct NumberedCommand {
     id: u64,
     body: String,
     key: Option<String>,
+    /// An earlier attempt had an unknown outcome.
     may_be_applied: bool,
 }
 
 impl Caller {
+    /// Sends one to six commands of a sequence, and checks that they were applied in the order of their numbers.
     pub(super) async fn numbered_commands(&mut self) {
         let user = self.any_user();
         let mut sequence = self.sequences.remove(&user).unwrap_or_default();
@@ -42,43 +56,51 @@ impl Caller {
             let action = Action::Add(1 + self.below(1 << 40));
             let id = self.context.history.invoke(action);
             let body = String::from_utf8(action.encode(id)).unwrap();
-            let key = (self.below(4) == 0).then(|| format!("order-{id}"));
-            sequence.numbers += 1;
-            pending
-                .insert(sequence.numbers, NumberedCommand { id, body, key, may_be_applied: false });
+            let key = if self.below(4) == 0 { Some(format!("order-{id}")) } else { None };
+            sequence.last_number += 1;
+            pending.insert(
+                sequence.last_number,
+                NumberedCommand { id, body, key, may_be_applied: false },
+            );
         }
-        let (began, mut applied) = (Instant::now(), BTreeMap::new());
+
+        // Repeat the pending commands until each has an outcome.
+        let began = Instant::now();
+        let mut applied = BTreeMap::new();
         while !pending.is_empty() {
             for (number, attempt) in self.attempt_all(user.as_ref(), &pending).await {
                 let command = pending.get_mut(&number).unwrap();
                 command.may_be_applied |= matches!(attempt, Attempt::Unknown(_));
                 let outcome = match attempt {
                     Attempt::Final(outcome) => outcome,
+                    // Try again, but abandon the command in one of eight cases.
                     _ if began.elapsed() < TIME_MAX && self.below(8) > 0 => continue,
                     _ if command.may_be_applied => Outcome::Unknown,
                     _ => Outcome::NotApplied,
                 };
                 if let Outcome::Applied { response, index } = outcome {
                     self.context.trace.count("http: numbered command applied");
-                    applied.insert(number, (index, response));
+                    applied.insert(number, Position { index, total: response });
                 }
                 self.context.history.outcome(command.id, outcome);
                 pending.remove(&number);
             }
             self.pause().await;
         }
-        for (number, place) in applied {
-            if place <= sequence.last_applied {
+
+        for (number, position) in applied {
+            if position <= sequence.last_applied {
                 let violation =
                     format_args!("order: numbered command {number} has overtaken another");
                 self.context.trace.violation(violation);
             }
-            sequence.last_applied = place;
+            sequence.last_applied = position;
         }
         self.sequences.insert(user, sequence);
     }
 
-    /// Sends the commands in up to three requests at the same time, the last one first.
+    /// Makes one attempt for each pending command, and returns the results by number. The commands go in up to three
+    /// concurrent batches, the last batch first.
     async fn attempt_all(
         &mut self,
         user: Option<&String>,
@@ -94,20 +116,23 @@ impl Caller {
                 r#"{{"path":"/v1/call","key":{key},"number":{number},"after":{after},"body":{body}}}"#
             )
         };
-        let size = numbers.len().div_ceil(1 + self.below(3) as usize);
+
+        // Divide the commands into batches. Most go to the same node.
+        let batch_size = numbers.len().div_ceil(1 + self.below(3) as usize);
         let usual_node = self.any_node();
         let mut requests = Vec::new();
-        for part in numbers.chunks(size).rev() {
+        for part in numbers.chunks(batch_size).rev() {
             let node = if self.below(3) == 0 { self.any_node() } else { usual_node };
-            let time_max =
-                if self.below(10) == 0 { Duration::from_millis(10) } else { ANSWER_TIME * 2 };
+            let time_max = if self.below(10) == 0 { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
             let headers = Vec::from_iter(user.map(|user| ("authorization", user.clone())));
             let body = format!("[{}]", Vec::from_iter(part.iter().map(call)).join(",")).into();
             requests.push((part, Request { path: path.clone(), headers, body }, node, time_max));
         }
+
+        // Send all batches at once.
         let this = &*self;
         let exchanges = requests.iter().map(async |(part, request, node, time_max)| {
-            let results = this.send_gathered(request, part.len(), *node, *time_max).await;
+            let results = this.send_batch(request, part.len(), *node, *time_max).await;
             let attempt =
                 |(number, result): (&u64, _)| (*number, this.judge(pending[number].id, result));
             Vec::from_iter(part.iter().zip(results).map(attempt))
@@ -115,14 +140,15 @@ impl Caller {
         join_all(exchanges).await.into_iter().flatten().collect()
     }
 
-    /// Sends a request to `/v1/calls`. Returns the body of each result, and after a success also the log index.
-    pub(super) async fn send_gathered(
+    /// Sends a batch of this many calls to `/v1/calls`, and returns their results in order. The response has a line for each
+    /// call, in any order. A call without a line counts as lost.
+    pub(super) async fn send_batch(
         &self,
         request: &Request,
         calls: usize,
         node: u64,
         time_max: Duration,
-    ) -> Vec<Result<(Option<u64>, Value), Failure>> {
+    ) -> Vec<Result<Reply, Failure>> {
         let mut results = vec![Err(Failure::Lost); calls];
         match self.send(request, node, time_max).await {
             Ok(mut response) if response.status == 200 => {
@@ -130,7 +156,7 @@ impl Caller {
                     let mut line: Value = serde_json::from_str(&line).expect("a line is JSON");
                     let index = line["index"].as_str().map(|index| index.parse().unwrap());
                     let position = line["call"].as_u64().unwrap() as usize;
-                    results[position] = Ok((index, line["body"].take()));
+                    results[position] = Ok(Reply { index, body: line["body"].take() });
                 }
             }
             Ok(_) | Err(Failure::Lost) => {}

@@ -1,5 +1,8 @@
-//! All nodes admit the same keys after a log entry. No restart or snapshot undoes a confirmed revocation, and a
-//! node that joins later does not admit the key either.
+//! Checks which client keys the nodes admit. These come from the file `clients` and from the replicated list of clients.
+//!
+//! - All nodes admit the same keys after the same log entry.
+//! - A node that has confirmed a revocation never admits that key again, even after a restart or a snapshot.
+//! - Once all members have confirmed a revocation, a node that joins later does not admit the key either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +14,7 @@ use quorate_runtime::drive::Driver;
 
 use super::{CheckResult, Invariants, LOG_INTERVAL};
 
-/// Returns the file `clients` of all nodes.
+/// Returns the keys in the file `clients`, which is the same on all nodes.
 pub fn file() -> Vec<ClientKey> {
     let line = |number| ClientKey {
         name: format!("file-{number}"),
@@ -22,28 +25,36 @@ pub fn file() -> Vec<ClientKey> {
     (1..=8).map(line).collect()
 }
 
+/// The observations of all nodes so far.
 #[derive(Default)]
 pub struct Access {
     /// Names of the admitted keys by log index. Each key has its own name.
     admitted: BTreeMap<u64, Vec<String>>,
+    /// All nodes that have ever run.
     started: BTreeSet<u64>,
     /// The highest version of the list that each node has confirmed.
     confirmed: BTreeMap<u64, u64>,
     revocations: Vec<Revocation>,
 }
 
+/// A revocation that a leader has acknowledged.
 struct Revocation {
     key: [u8; 32],
+    /// The version of the list that has revoked the key.
     version: u64,
+    /// The members at that time.
     members: BTreeSet<u64>,
-    /// Nodes that were removed before. Nobody asks them.
+    /// Nodes that had been removed by then. Nobody asks them to confirm, so they promise nothing.
     former: BTreeSet<u64>,
 }
 
 impl Access {
+    /// Checks that the list in a node's data at a log index admits the same keys as on the other nodes.
     pub fn observe_state(&mut self, id: u64, index: u64, list: &AccessList) -> CheckResult {
-        let names: Vec<String> = admitted(&file(), list).into_iter().map(|it| it.name).collect();
-        if *self.admitted.entry(index).or_insert_with(|| names.clone()) != names {
+        let names: Vec<String> =
+            admitted(&file(), list).into_iter().map(|client| client.name).collect();
+        let first_seen = self.admitted.entry(index).or_insert_with(|| names.clone());
+        if *first_seen != names {
             return Err(format!("access: node {id} admits other keys at index {index}"));
         }
         Ok(())
@@ -53,12 +64,15 @@ impl Access {
         self.confirmed.get(&id).is_some_and(|confirmed| *confirmed >= version)
     }
 
+    /// Checks that the list which a node uses right now has no key whose revocation this node must know.
     fn observe_followed(&self, id: u64, list: &AccessList) -> CheckResult {
         let keys = admitted(&file(), list);
         for Revocation { key, version, members, former } in &self.revocations {
-            let by_all = members.iter().all(|member| self.has_confirmed(*member, *version));
-            let is_promised = self.has_confirmed(id, *version) || (by_all && !former.contains(&id));
-            if is_promised && keys.iter().any(|it| it.key == *key) {
+            let is_confirmed_by_all =
+                members.iter().all(|member| self.has_confirmed(*member, *version));
+            let is_promised =
+                self.has_confirmed(id, *version) || (is_confirmed_by_all && !former.contains(&id));
+            if is_promised && keys.iter().any(|client| client.key == *key) {
                 return Err(format!(
                     "access: node {id} admits the key that version {version} revoked"
                 ));
@@ -76,29 +90,39 @@ impl Invariants {
         access.revocations.push(Revocation { key, version, members, former });
     }
 
-    /// Records the version that a node would show to an operator now. Returns it.
+    /// Records the version that a node confirms to an operator right now, and returns it. No version counts as 0.
     pub fn access_confirmed(&self, id: u64, version: Option<u64>) -> u64 {
-        let (version, mut seen) = (version.unwrap_or(0), self.seen());
+        let version = version.unwrap_or(0);
+        let mut seen = self.seen();
         let highest = seen.access.confirmed.entry(id).or_default();
         *highest = version.max(*highest);
         version
     }
 
-    /// Checks each list that a node follows, from the first one after its start.
+    /// Starts a task that checks each list that a node uses, from the first one after its start.
     pub(super) fn watch_access(&self, driver: &Driver, group: &RaftGroup) {
         let id = group.local_node().name().node;
         self.seen().access.started.insert(id);
-        let (this, mut access, clock) = (self.clone(), group.access().clone(), driver.clone());
-        let (state, local_node) = (group.state().clone(), group.local_node().clone());
+        let this = self.clone();
+        let mut access = group.access().clone();
+        let clock = driver.clone();
+        let state = group.state().clone();
+        let local_node = group.local_node().clone();
         driver.task(async move {
             loop {
+                // Check the list that the node uses. A wiped node has no data to protect, and admits its file until it
+                // joins under a new id.
                 let followed = access.list.borrow_and_update().clone();
-                // A wiped node has no data to protect, and admits its file until it joins under a new id.
-                let followed = followed.filter(|_| local_node.cluster() != [0; 16]);
-                let result =
-                    followed.map_or(Ok(()), |it| this.seen().access.observe_followed(id, &it));
+                let result = match followed {
+                    Some(list) if local_node.cluster() != [0; 16] => {
+                        this.seen().access.observe_followed(id, &list)
+                    }
+                    _ => Ok(()),
+                };
                 this.report(result);
                 this.access_confirmed(id, access.confirmed_version());
+
+                // Check the list in the node's data.
                 let (index, list) = {
                     let view = state.view();
                     (view.applied_index(), query::access_list(&*view))
@@ -107,6 +131,7 @@ impl Invariants {
                 let Ok(list) = list else { return };
                 let result = this.seen().access.observe_state(id, index, &list);
                 this.report(result);
+
                 tokio::select! {
                     biased;
                     changed = access.list.changed() => if changed.is_err() { return },

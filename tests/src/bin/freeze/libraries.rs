@@ -1,4 +1,7 @@
-//! Records the bytes that the libraries of a release store, and a project with its copy of the library.
+//! Freezes what the module libraries of a release store, so that later releases can be compared with it.
+//!
+//! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in TypeScript.
+//! They are copied into the frozen release, together with their results.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +11,7 @@ use anyhow::Result;
 
 use crate::{Release, copy_directory, input, output};
 
-/// Runs `stored.rs` with the crates of the release.
+/// Runs `stored.rs` as an example of the released `quorate-guest`. Its output lists what the modules have stored.
 pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     let source = fs::read_to_string(input("stored.rs"))?;
     let example = release.sources.join("guest-sdk/examples/stored");
@@ -40,7 +43,8 @@ pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
 /// Creates a project with the CLI of the release, runs its test, and generates its clients.
 pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let (project, clients) = (directory.path().join("depot"), directory.path().join("clients"));
+    let project = directory.path().join("depot");
+    let clients = directory.path().join("clients");
     let quorate = |directory: &Path, line: &str| {
         let mut quorate = release.quorate(&line.split(' ').collect::<Vec<_>>());
         output(quorate.current_dir(directory).env("QUORATE_FREEZE", "1"))
@@ -50,17 +54,20 @@ pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
         npm.args(["install", "--no-package-lock", "--no-audit", "--no-fund", "--prefix=."]);
         output(npm.args(packages).current_dir(directory))
     };
+
+    // Start from the template, which has a copy of the library, and put our module and its test into it.
     quorate(directory.path(), "new depot --language ts")?;
     fs::remove_dir_all(project.join("tests"))?;
     copy_directory(&input("project"), &project)?;
     install(&project, &[])?;
 
-    // Later versions of the compiler have no API for JavaScript.
+    // List the exports of the library. `names.mjs` needs the JavaScript API of the compiler, which later versions lack.
     install(directory.path(), &["typescript@5"])?;
     fs::copy(input("names.mjs"), directory.path().join("names.mjs"))?;
     let names = output(Command::new("node").arg("../names.mjs").current_dir(&project))?;
     fs::write(project.join("tests/names.ts"), names)?;
 
+    // With `QUORATE_FREEZE`, the test records what the module stores. Keep that and the built module.
     quorate(&project, "module test")?;
     fs::rename(project.join("target/depot.wasm"), project.join("released.wasm"))?;
     for generated in ["node_modules", "target"] {
@@ -68,6 +75,7 @@ pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
     }
     release.pack("project.tar.xz", &project, &["."])?;
 
+    // Generate a client in each language, beside the programs that use it.
     copy_directory(&input("clients"), &clients)?;
     for language in ["ts", "py"] {
         let module = "--dates --module ../depot/released.wasm";

@@ -1,5 +1,6 @@
-//! `cargo xtask freeze VERSION COMMIT`: records what a release writes and offers (docs/internals/releasing.md).
+//! `cargo xtask freeze VERSION COMMIT`: records what a release writes and offers, in `tests/releases/VERSION/`.
 //!
+//! Compatibility tests compare each later build with these frozen files (docs/internals/releasing.md).
 //! Everything comes from the sources of the commit, and from the `quorate` that is built from them. The
 //! programs and steps that they run are in `tests/freeze/`.
 
@@ -16,8 +17,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use quorate_tests::till::till;
 use quorate_tests::{release, released_binary, released_sources};
 
+/// The release that is being frozen.
 struct Release {
+    /// A directory with the files of the released commit.
     sources: PathBuf,
+    /// The `quorate` that was built from these sources.
     binary: PathBuf,
     /// The directory that gets the frozen files.
     frozen: PathBuf,
@@ -30,7 +34,9 @@ impl Release {
         command
     }
 
-    /// Runs cargo in the sources. A stable rustdoc writes JSON only with this variable, and a command
+    /// Returns a cargo command in the sources.
+    ///
+    /// A stable rustdoc writes JSON only with `RUSTC_BOOTSTRAP`. All commands get this variable, because one
     /// without it would compile all dependencies again.
     fn cargo(&self, verb: &str) -> Command {
         let mut cargo = Command::new("cargo");
@@ -39,19 +45,21 @@ impl Release {
         cargo
     }
 
+    /// Writes a frozen file.
     fn write(&self, file: &str, content: impl AsRef<[u8]>) -> Result<()> {
         eprintln!("writing {file}");
         fs::write(self.frozen.join(file), content).with_context(|| format!("write {file}"))
     }
 
-    /// Packs files of a directory, without the names and times of this machine.
+    /// Packs files of a directory into a frozen archive, without this machine's user names and timestamps.
     fn pack(&self, archive: &str, directory: &Path, files: &[&str]) -> Result<()> {
         eprintln!("writing {archive}");
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0"]);
         // A node creates these again.
         tar.args(["--exclude=reserve", "--exclude=code", "--sparse", "-cJf"]);
-        output(tar.arg(self.frozen.join(archive)).args(files).current_dir(directory)).map(drop)
+        tar.arg(self.frozen.join(archive)).args(files).current_dir(directory);
+        output(&mut tar).map(drop)
     }
 }
 
@@ -60,7 +68,7 @@ async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [version, commit] = &arguments[..] else { bail!("usage: freeze VERSION COMMIT") };
     let numbers: Vec<_> = version.split('.').map(str::parse::<u32>).collect();
-    ensure!(matches!(numbers[..], [Ok(_), Ok(_), Ok(_)]), "{version} is no version like 0.1.3");
+    ensure!(matches!(numbers[..], [Ok(_), Ok(_), Ok(_)]), "{version} is not a version like 0.1.3");
     let is_hash = commit.len() >= 7 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
     ensure!(is_hash, "name the commit by its hash, not as {commit}");
     let destination = release::directory(version);
@@ -69,7 +77,7 @@ async fn main() -> Result<()> {
     let unknown = || format!("the history lacks the commit {commit}");
     let sources = released_sources(commit)?.with_context(unknown)?;
     let binary = released_binary(commit)?.with_context(unknown)?;
-    // The tests see the release only when it is complete.
+    // Write into a temporary directory, so that the tests see the release only when it is complete.
     let unfinished = tempfile::tempdir_in(binary.with_file_name(""))?;
     let frozen = unfinished.path().to_owned();
     let release = Release { sources, binary, frozen };
@@ -78,7 +86,7 @@ async fn main() -> Result<()> {
     release.write("default.toml", output(&mut release.quorate(&["config", "default"]))?)?;
     release.write("metrics.txt", metrics(&release)?)?;
     command_line::freeze(&release)?;
-    modules(&release)?;
+    freeze_modules(&release)?;
     libraries::freeze_bank(&release)?;
     recordings::freeze(&release).await?;
     release.write("api.rs", api::program(&release, version)?)?;
@@ -86,13 +94,19 @@ async fn main() -> Result<()> {
     libraries::freeze_typescript(&release)?;
 
     copy_directory(&release.frozen, &destination)?;
+    register_programs(version)?;
+    eprintln!("froze {version} in {}", destination.display());
+    Ok(())
+}
+
+/// Adds the release to `tests/releases/programs.rs`, so that the tests compile its frozen Rust programs.
+fn register_programs(version: &str) -> Result<()> {
     let programs = release::directory("programs.rs");
     let line = format!("release!(v{}, \"{version}\");\n", version.replace('.', "_"));
     let text = fs::read_to_string(&programs)?;
     if !text.contains(&line) {
         fs::write(programs, text + &line)?;
     }
-    eprintln!("froze {version} in {}", destination.display());
     Ok(())
 }
 
@@ -114,8 +128,10 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
     output(Command::new("cp").arg("-R").arg(from.join(".")).arg(to)).map(drop)
 }
 
-/// Returns a line for each metric of a node, with its type and labels. Some exist only after a rare event,
-/// so they come from the manual, which a test holds against the code.
+/// Returns a line for each metric of a node, with its type and labels.
+///
+/// A running node shows some metrics only after a rare event. So they are read from the table in the manual,
+/// which a test compares with the code.
 fn metrics(release: &Release) -> Result<String> {
     let mut lines = String::new();
     for row in fs::read_to_string(release.sources.join("docs/reference/metrics.md"))?.lines() {
@@ -126,9 +142,10 @@ fn metrics(release: &Release) -> Result<String> {
             continue;
         };
         for name in names.split(", ").map(|name| name.trim_matches('`')) {
+            // Record the name of the metric family, which lacks the suffix of its samples.
             let suffix = if kind == "info" { "_info" } else { "_total" };
             let name = name.strip_suffix(suffix).unwrap_or(name);
-            // The recordings have those of the backup's process.
+            // The recordings cover the metrics of the backup process.
             if !name.starts_with("quorate_backup_") {
                 lines += format!("{name} {kind} {}", labels.replace(',', "")).trim_end();
                 lines += "\n";
@@ -139,12 +156,13 @@ fn metrics(release: &Release) -> Result<String> {
     Ok(lines)
 }
 
-/// Copies the prebuilt modules and their scripts.
-fn modules(release: &Release) -> Result<()> {
+/// Copies the prebuilt modules, and the scripts that describe their behaviour.
+fn freeze_modules(release: &Release) -> Result<()> {
     fs::create_dir(release.frozen.join("modules"))?;
     let read = |path: String| fs::read(release.sources.join("modules").join(path));
     for name in ["counter", "counter-c", "kv", "probe", "work-queue"] {
         release.write(&format!("modules/{name}.wasm"), read(format!("prebuilt/{name}.wasm"))?)?;
+        // The counter in C has no script of its own.
         if name != "counter-c" {
             let script = format!("{name}/behaviour.jsonl");
             let script = read(format!("built-in/{script}")).or_else(|_| read(script))?;

@@ -1,12 +1,12 @@
-//! Runs the steps of `tests/freeze/recordings/` with a release, and adds its answers.
+//! Makes the recordings of a release: runs the steps in `tests/freeze/recordings/`, and stores them with the release's answers.
 //!
-//! The steps are those of [`Replay`], but their answers are absent, or name only what the step waits for.
-//! Two more fields shorten an answer: `depth` empties what is nested deeper, and `without` lists the
-//! fields that differ between runs.
+//! [`Replay`] runs the steps, and its file describes their format. In the input, a step has no answer yet, or only
+//! the part that it waits for. Two more fields shorten the recorded answer: `depth` empties what is nested deeper,
+//! and `without` lists the fields that differ between runs.
 //!
-//! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories with these files. The
-//! recording then has only the later steps, which start from that archive. It repeats the steps `write`,
-//! because their texts can have ports.
+//! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories and these files into an archive. The
+//! recording then has only the later steps, which start from that archive. It also keeps the earlier `write` steps,
+//! because the written files can contain port numbers, which differ in each run.
 
 use std::fs;
 use std::path::Path;
@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use crate::{Release, input};
 
-/// The texts of these fields are for people, or secret.
-const TEXTS: [&str; 9] = [
+/// The values of these fields are for people, or secret. They are recorded as empty strings.
+const BLANKED_FIELDS: [&str; 9] = [
     "detail",
     "hint",
     "join",
@@ -30,7 +30,7 @@ const TEXTS: [&str; 9] = [
     "title",
 ];
 /// These headers belong to HTTP, and not to the API.
-const HEADERS: [&str; 3] = ["connection", "content-length", "date"];
+const IGNORED_HEADERS: [&str; 3] = ["connection", "content-length", "date"];
 
 pub(crate) async fn freeze(release: &Release) -> Result<()> {
     for file in fs::read_dir(input("recordings"))? {
@@ -38,7 +38,7 @@ pub(crate) async fn freeze(release: &Release) -> Result<()> {
         let recorded = record(release, &name).await.with_context(|| format!("record {name}"))?;
         release.write(&name, &recorded)?;
 
-        // A recording that the release itself fails has an answer that differs between runs.
+        // Replay it at once. If the release fails its own recording, some answer differs between runs.
         let (setup, steps) = recorded.split_once('\n').context("no steps")?;
         let mut replay = start(release, &name, &setup.parse()?).await;
         for step in steps.lines() {
@@ -48,11 +48,14 @@ pub(crate) async fn freeze(release: &Release) -> Result<()> {
     Ok(())
 }
 
+/// Starts the release's nodes for the first line of a recording.
 async fn start(release: &Release, name: &str, setup: &Value) -> Replay {
-    let (recording, modules) = (release.frozen.join(name), release.frozen.join("modules"));
+    let recording = release.frozen.join(name);
+    let modules = release.frozen.join("modules");
     Replay::start(setup, &recording, &modules, Some(release.binary.clone())).await
 }
 
+/// Runs the input file `name`, and returns the text of the recording.
 async fn record(release: &Release, name: &str) -> Result<String> {
     let source = input("recordings").join(name);
     let text = fs::read_to_string(&source)?;
@@ -63,20 +66,22 @@ async fn record(release: &Release, name: &str) -> Result<String> {
     for line in lines.lines() {
         let mut step: Value = line.parse()?;
         if let Some(files) = step["freeze"].as_array() {
+            let archive = name.replace(".jsonl", ".tar.xz");
             let nodes: Vec<u64> = (1..=setup["nodes"].as_u64().context("no nodes")?).collect();
             replay.kill_started();
             replay.check(&json!({ "kill": nodes }).to_string(), &source).await;
-            let directories: Vec<_> = nodes.iter().map(|node| format!("node-{node}")).collect();
-            let files = files.iter().filter_map(Value::as_str);
-            let files: Vec<_> = directories.iter().map(String::as_str).chain(files).collect();
-            let archive = name.replace(".jsonl", ".tar.xz");
-            release.pack(&archive, replay.directory(), &files)?;
+            pack_data(release, &archive, replay.directory(), &nodes, files)?;
+
+            // The recording starts from the archive, and with the values that the earlier steps have saved.
             setup["data"] = archive.into();
             for step in &steps {
-                for name in step["save"].as_object().into_iter().flat_map(|names| names.keys()) {
-                    setup["saved"][name] = json!(replay.saved(name));
+                let Some(saves) = step["save"].as_object() else { continue };
+                for variable in saves.keys() {
+                    setup["saved"][variable] = json!(replay.saved(variable));
                 }
             }
+
+            // Go on in the same way as a later replay will.
             replay = start(release, name, &setup).await;
             steps.retain(|step| step["write"].is_string());
             for step in &steps {
@@ -84,6 +89,7 @@ async fn record(release: &Release, name: &str) -> Result<String> {
             }
             continue;
         }
+
         if let Some(mut answer) = replay.check(line, &source).await {
             let fields = step.as_object_mut().context("a step is an object")?;
             let depth = fields.remove("depth").and_then(|depth| depth.as_u64());
@@ -96,18 +102,36 @@ async fn record(release: &Release, name: &str) -> Result<String> {
     Ok([setup].iter().chain(&steps).map(|line| format!("{line}\n")).collect())
 }
 
-/// Removes what no program relies on, and the paths of this machine.
+/// Packs the data directories of `nodes`, and the further `files` that a `freeze` line names.
+fn pack_data(
+    release: &Release,
+    archive: &str,
+    directory: &Path,
+    nodes: &[u64],
+    files: &[Value],
+) -> Result<()> {
+    let data_directories: Vec<_> = nodes.iter().map(|node| format!("node-{node}")).collect();
+    let mut paths: Vec<&str> = data_directories.iter().map(String::as_str).collect();
+    paths.extend(files.iter().filter_map(Value::as_str));
+    release.pack(archive, directory, &paths)
+}
+
+/// Removes from an answer what no program relies on, and the paths of this machine.
+///
+/// `depth` is the number of levels to keep, and `without` is an array with the names of fields to remove.
 fn shorten(value: &mut Value, depth: u64, without: &Value) {
     match value {
         Value::Object(fields) => {
+            // Only the headers of an HTTP response have this field.
             let are_headers = fields.contains_key("date");
             let is_unwanted = |name: &str| {
-                let without = without.as_array().is_some_and(|names| names.contains(&json!(name)));
-                without || (are_headers && HEADERS.contains(&name))
+                let is_listed =
+                    without.as_array().is_some_and(|names| names.contains(&json!(name)));
+                is_listed || (are_headers && IGNORED_HEADERS.contains(&name))
             };
             fields.retain(|name, _| depth > 0 && !is_unwanted(name));
             for (name, field) in fields {
-                if field.is_string() && TEXTS.contains(&name.as_str()) {
+                if field.is_string() && BLANKED_FIELDS.contains(&name.as_str()) {
                     *field = json!("");
                 }
                 shorten(field, depth - 1, without);
@@ -118,8 +142,9 @@ fn shorten(value: &mut Value, depth: u64, without: &Value) {
         Value::String(text) => {
             let is_message = text.starts_with("error: ");
             let has_path = text.contains("/clusters/") || text.contains("/.tmp");
-            // Bytes that are no JSON, such as a part of a snapshot.
-            if is_message || has_path || text.contains(char::REPLACEMENT_CHARACTER) {
+            // For example, a part of a snapshot.
+            let is_binary = text.contains(char::REPLACEMENT_CHARACTER);
+            if is_message || has_path || is_binary {
                 text.clear();
             }
         }

@@ -1,4 +1,5 @@
-//! Reads the environment variables for S3 as the tools of AWS and object_store do.
+//! Configures the S3 client from environment variables, as the AWS CLI and object_store do. A mistake is reported
+//! with the name of its variable, before any connection is made.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +14,16 @@ use quorate_http::outbound;
 
 use crate::store::http::Connector;
 
-/// Default time for a request with its response. The largest object needs 1.1 Mbit/s.
+/// Default timeout for a request together with its response. The largest object then needs 1.1 Mbit/s.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The variables that are not empty. Compose files and CI systems set unknown values to the empty string.
 pub(super) struct Variables(BTreeMap<String, String>);
+
+struct Variable<'a> {
+    name: &'static str,
+    value: &'a str,
+}
 
 impl Variables {
     pub(super) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
@@ -44,33 +50,36 @@ impl Variables {
             // Without a file, object_store would ignore the URL of a container's credentials.
             builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         }
-        // The connector always allows HTTP, and uses this option to tell its clients apart.
+        // The connector always allows HTTP. It uses this option to recognise the client for local credentials.
         Ok(builder.with_allow_http(false).with_http_connector(self.connector()?))
     }
 
     /// Refuses incomplete credentials. object_store would use the role of the instance instead.
     fn check_credentials(&self, builder: &AmazonS3Builder) -> Result<(), &'static str> {
         let has = |key| builder.get_config_value(&key).is_some();
-        let pair =
-            |one, other, mistake| if has(one) == has(other) { Ok(has(one)) } else { Err(mistake) };
-        let keys = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together";
-        let role = "AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE must be set together";
-        if pair(Key::AccessKeyId, Key::SecretAccessKey, keys)?
-            || pair(Key::RoleArn, Key::WebIdentityTokenFile, role)?
+        if has(Key::AccessKeyId) != has(Key::SecretAccessKey) {
+            return Err("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together");
+        }
+        if has(Key::AccessKeyId) {
+            return Ok(());
+        }
+        if has(Key::RoleArn) != has(Key::WebIdentityTokenFile) {
+            return Err("AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE must be set together");
+        }
+        if has(Key::RoleArn)
             || has(Key::ContainerCredentialsRelativeUri)
             || has(Key::ContainerCredentialsFullUri)
         {
             return Ok(());
         }
-        if self.get(&["AWS_PROFILE"]).is_some() {
+        // Only the role of the instance is left.
+        if self.first_of(&["AWS_PROFILE"]).is_some() {
             return Err(
                 "AWS_PROFILE is not supported; `aws configure export-credentials --format env` prints its variables",
             );
         }
-        if self
-            .get(&["AWS_EC2_METADATA_DISABLED"])
-            .is_some_and(|(_, it)| it.eq_ignore_ascii_case("true"))
-        {
+        let disabled = self.first_of(&["AWS_EC2_METADATA_DISABLED"]);
+        if disabled.is_some_and(|disabled| disabled.value.eq_ignore_ascii_case("true")) {
             return Err(
                 "no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use a role",
             );
@@ -79,48 +88,63 @@ impl Variables {
     }
 
     fn connector(&self) -> Result<Connector, String> {
-        let tls = match self.get(&["AWS_CA_BUNDLE"]) {
-            Some((name, file)) => outbound::Connector::with_authorities_in(file.as_ref())
-                .ok_or_else(|| format!("{name}: cannot read a certificate from {file}"))?,
-            None => outbound::Connector::with_system_authorities(),
-        };
-        let proxy = |lower, upper| {
-            let names = ["AWS_PROXY_URL", lower, upper, "all_proxy", "ALL_PROXY"];
-            let Some((name, url)) = self.get(&names) else { return Ok("") };
-            // A matcher ignores a URL that it cannot read. The URL may have a password, so it is not shown.
-            let any = Uri::from_static("https://any");
-            let is_valid = Matcher::builder().all(url).build().intercept(&any).is_some();
-            if is_valid {
-                Ok(url)
-            } else {
-                Err(format!("{name} is not a URL like http://HOST:PORT"))
-            }
-        };
-        let excluded = self.get(&["AWS_PROXY_EXCLUDES", "no_proxy", "NO_PROXY"]);
-        let proxies = Matcher::builder()
-            .http(proxy("http_proxy", "HTTP_PROXY")?)
-            .https(proxy("https_proxy", "HTTPS_PROXY")?)
-            .no(excluded.map_or("", |(_, hosts)| hosts));
-        let token = self.get(&["AWS_CONTAINER_AUTHORIZATION_TOKEN"]).map(|(name, token)| {
-            let mut token =
-                HeaderValue::from_str(token).map_err(|_| format!("{name} has a line end"))?;
-            token.set_sensitive(true);
-            Ok::<_, String>(token)
-        });
         Ok(Connector {
-            tls,
-            proxies: Arc::new(proxies.build()),
-            container_token: token.transpose()?,
+            tls: self.tls()?,
+            proxies: Arc::new(self.proxies()?),
+            container_token: self.container_token()?,
         })
     }
 
-    /// Returns the first of these variables that is set, and its value.
-    fn get(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
-        names.iter().find_map(|name| Some((*name, self.0.get(*name)?.as_str())))
+    fn tls(&self) -> Result<outbound::Connector, String> {
+        let Some(Variable { name, value: file }) = self.first_of(&["AWS_CA_BUNDLE"]) else {
+            return Ok(outbound::Connector::with_system_authorities());
+        };
+        outbound::Connector::with_authorities_in(file.as_ref())
+            .ok_or_else(|| format!("{name}: cannot read a certificate from {file}"))
+    }
+
+    fn proxies(&self) -> Result<Matcher, String> {
+        let http = self.proxy_url("http_proxy", "HTTP_PROXY")?;
+        let https = self.proxy_url("https_proxy", "HTTPS_PROXY")?;
+        let excluded = self.first_of(&["AWS_PROXY_EXCLUDES", "no_proxy", "NO_PROXY"]);
+        let excluded_hosts = excluded.map_or("", |variable| variable.value);
+        Ok(Matcher::builder().http(http).https(https).no(excluded_hosts).build())
+    }
+
+    /// Returns the proxy for one URL scheme, given both spellings of its variable. An empty string means no proxy.
+    fn proxy_url(&self, lowercase: &'static str, uppercase: &'static str) -> Result<&str, String> {
+        let names = ["AWS_PROXY_URL", lowercase, uppercase, "all_proxy", "ALL_PROXY"];
+        let Some(Variable { name, value: url }) = self.first_of(&names) else { return Ok("") };
+        // A matcher silently ignores a URL that it cannot parse, so try it out.
+        let matcher = Matcher::builder().all(url).build();
+        if matcher.intercept(&Uri::from_static("https://any")).is_none() {
+            // The URL may contain a password, so it is not shown.
+            return Err(format!("{name} is not a URL like http://HOST:PORT"));
+        }
+        Ok(url)
+    }
+
+    fn container_token(&self) -> Result<Option<HeaderValue>, String> {
+        let Some(Variable { name, value }) = self.first_of(&["AWS_CONTAINER_AUTHORIZATION_TOKEN"])
+        else {
+            return Ok(None);
+        };
+        let mut token =
+            HeaderValue::from_str(value).map_err(|_| format!("{name} has a line end"))?;
+        token.set_sensitive(true);
+        Ok(Some(token))
+    }
+
+    /// Returns the first of these variables that is set.
+    fn first_of(&self, names: &[&'static str]) -> Option<Variable<'_>> {
+        names.iter().find_map(|&name| {
+            let value = self.0.get(name)?.as_str();
+            Some(Variable { name, value })
+        })
     }
 }
 
-/// object_store panics at values that do not fit into a URL or a header.
+/// Refuses a value that does not fit into a URL or a header, because object_store would panic at it.
 fn check(key: Key, value: &str) -> Result<(), &'static str> {
     match key {
         Key::Endpoint
@@ -146,9 +170,9 @@ fn check(key: Key, value: &str) -> Result<(), &'static str> {
 }
 
 fn is_url(text: &str) -> bool {
-    text.parse::<Uri>().is_ok_and(|url| {
-        let port_is_valid =
-            url.port().is_some() || url.authority().map(|it| it.as_str()) == url.host();
-        matches!(url.scheme_str(), Some("http" | "https")) && port_is_valid
-    })
+    let Ok(url) = text.parse::<Uri>() else { return false };
+    let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+    // `Uri` accepts a port that is not a number, and then reports no port.
+    let has_only_host = url.authority().map(|authority| authority.as_str()) == url.host();
+    is_http && (url.port().is_some() || has_only_host)
 }

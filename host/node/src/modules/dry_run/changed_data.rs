@@ -1,4 +1,6 @@
-//! The keys that commands change while a check runs.
+//! Tracks the keys of the module that commands change while a check of the data runs.
+//!
+//! The check reads all data once. After that, it has to read only these keys again.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -12,19 +14,22 @@ use quorate_storage::state::AppliedView;
 use super::moving_view::MovingView;
 use crate::modules::manager::ManagerDeps;
 
-/// Beyond this, the keys are dropped, and everything counts as changed.
+/// Memory for the changed keys. Beyond it, they are dropped, and everything counts as changed.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Only one may exist at a time, because the apply thread has one collector for it.
+/// Accumulates the keys that the apply thread reports. Only one may exist at a time, because the apply thread has one
+/// buffer for this purpose.
 pub(super) struct ChangedData<'a> {
     deps: &'a ManagerDeps,
-    /// `None` if everything counts as changed.
+    /// `None` if the changes are not known, so that everything counts as changed.
     keys: Option<BTreeSet<Vec<u8>>>,
+    /// Memory that `keys` takes.
     bytes: usize,
-    follower: Weak<MovingView>,
+    /// See [`ChangedData::keep_moving`].
+    moving_view: Weak<MovingView>,
 }
 
-/// A view, and the keys of the module in which it differs from the previous one. Scans show only these keys.
+/// A state, and the keys in which it differs from an earlier one. A scan shows only these keys, but a lookup finds any.
 #[derive(Debug)]
 pub(super) struct ChangedView {
     pub(super) whole: Arc<AppliedView>,
@@ -33,51 +38,61 @@ pub(super) struct ChangedView {
 
 impl<'a> ChangedData<'a> {
     pub(super) fn new(deps: &'a ManagerDeps) -> Self {
-        Self { deps, keys: None, bytes: 0, follower: Weak::new() }
+        Self { deps, keys: None, bytes: 0, moving_view: Weak::new() }
     }
 
-    /// Returns the newest view, and collects the changes after it.
-    pub(super) fn begin(&mut self) -> Arc<AppliedView> {
+    /// Forgets all earlier changes. Returns the newest view, and tracks the changes after it.
+    pub(super) fn restart(&mut self) -> Arc<AppliedView> {
         let view = self.collect();
         self.keys = Some(BTreeSet::new());
         self.bytes = 0;
         view
     }
 
-    /// Moves `view` to the newest state whenever keys are collected. It stops moving once a changed key is lost.
+    /// Moves `view` to the newest state whenever keys are collected. It stops moving once the changes are not known.
     pub(super) fn keep_moving(&mut self, view: &Arc<MovingView>) {
-        self.follower = Arc::downgrade(view);
+        self.moving_view = Arc::downgrade(view);
     }
 
-    /// Takes the keys from the apply thread, which has room for only some seconds of them.
+    /// Takes the changed keys from the apply thread, and returns the view up to which they are complete. Call this
+    /// often: the apply thread has room for only a few seconds of changes.
     pub(super) fn collect(&mut self) -> Arc<AppliedView> {
-        let (view, _, changes) = self.deps.apply_status.keys_changed_during_check().take(|| {
+        let newest_view = || {
             let view = self.deps.state.view();
             let index = view.applied_index();
             (view, index)
-        });
-        match (changes, &mut self.keys) {
-            (Changes::Keys(changed), Some(keys)) if self.bytes <= BYTES_MAX => {
-                for key in changed.into_iter().filter(|key| key.first() == Some(&MODULE_DATA)) {
-                    let bytes = size_of::<Vec<u8>>() + key.len();
-                    if keys.insert(key) {
-                        self.bytes += bytes;
-                    }
-                }
-                if let Some(follower) = self.follower.upgrade() {
-                    follower.move_to(view.clone());
-                }
-            }
+        };
+        let (view, _, changes) =
+            self.deps.apply_status.keys_changed_during_check().take(newest_view);
+        match changes {
+            Changes::Keys(changed) if self.bytes <= BYTES_MAX => self.add(changed),
             _ => self.keys = None,
+        }
+        if self.keys.is_some()
+            && let Some(moving_view) = self.moving_view.upgrade()
+        {
+            moving_view.move_to(view.clone());
         }
         view
     }
 
-    /// Returns the changes since the previous view, or `None` if they are not known.
-    pub(super) fn next(&mut self) -> Option<ChangedView> {
+    fn add(&mut self, changed: Vec<Vec<u8>>) {
+        let Some(keys) = &mut self.keys else { return };
+        for key in changed {
+            let is_module_key = key.first() == Some(&MODULE_DATA);
+            let bytes = size_of::<Vec<u8>>() + key.len();
+            if is_module_key && keys.insert(key) {
+                self.bytes += bytes;
+            }
+        }
+    }
+
+    /// Returns the changes since the previous call or the restart, or `None` if they are not known.
+    pub(super) fn take_changes(&mut self) -> Option<ChangedView> {
         let whole = self.collect();
         self.bytes = 0;
-        Some(ChangedView { whole, keys: std::mem::take(self.keys.as_mut()?) })
+        let keys = std::mem::take(self.keys.as_mut()?);
+        Some(ChangedView { whole, keys })
     }
 }
 
@@ -99,6 +114,7 @@ impl StateView for ChangedView {
         order: Order,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
+        // `BTreeSet::range` panics if the range is reversed.
         if end.is_some_and(|end| end <= start) {
             return Ok(());
         }
@@ -110,7 +126,9 @@ impl StateView for ChangedView {
                 Order::Descending => keys.next_back(),
             };
             let Some(key) = next else { return Ok(()) };
-            if self.whole.get(key)?.is_some_and(|value| visit(key, &value) == Visit::Stop) {
+            // The change may have been a deletion.
+            let Some(value) = self.whole.get(key)? else { continue };
+            if visit(key, &value) == Visit::Stop {
                 return Ok(());
             }
         }

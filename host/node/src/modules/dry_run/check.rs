@@ -1,4 +1,11 @@
-//! The check before an activation: does a module break clients, and does it keep the data?
+//! Serves the requests for the check that precedes an activation.
+//!
+//! The check answers two questions. Would the new module break clients of the active one (`client_changes`)? Would it
+//! lose stored data, or read it with a different meaning (`full_check`)?
+//!
+//! A deployment sends two requests: [`ModuleManager::check`] shows the findings to the operator, and
+//! [`ModuleManager::check_and_activate`] activates the module. Checking all data can take longer than a request may. So
+//! that check runs on a thread of its own, and both requests join it through a [`CheckTask`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,39 +16,54 @@ use quorate_core::query;
 use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
 use quorate_runtime::drive::Instant;
+use quorate_schema::Change;
 
-use super::check_task::{CheckSubject, CheckTask, Clearance, KEPT_TIME, Verdict};
-use super::client_changes::Version;
+use super::check_task::{CheckSubject, CheckTask, Clearance, EXPIRY_TIME, Verdict};
+use super::client_changes::ModuleVersion;
 use super::full_check::FullCheck;
 use super::{DryRun, DryRunCandidate, STACK_BYTES};
 use crate::modules::activation::ActivationMethod;
 use crate::modules::{ActivatedModule, ActivationRequest, Error, ModuleManager};
 
-/// Interval at which a request looks whether the check has a verdict.
-const POLL_PAUSE: Duration = Duration::from_millis(10);
+/// Interval at which a waiting request looks at the check.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The checks of the data on this node.
 #[derive(Debug, Default)]
 pub(in crate::modules) struct Checks {
     /// Checks run one at a time.
     newest: Option<Arc<CheckTask>>,
-    /// Activations whose data a client has chosen not to check. Clients of release 0.1.2 have no other way to skip the
-    /// check.
-    skipped: Vec<(CheckSubject, Instant)>,
+    /// A CLI of release 0.1.2 says only in its first request that it skips the check of the data. The node remembers
+    /// that for the activation.
+    skipped: Vec<SkippedCheck>,
+}
+
+#[derive(Debug)]
+struct SkippedCheck {
+    subject: CheckSubject,
+    requested_at: Instant,
+}
+
+impl SkippedCheck {
+    fn has_expired(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.requested_at) >= EXPIRY_TIME
+    }
 }
 
 /// An admitted module that would replace the active one.
 struct Replacement {
     subject: CheckSubject,
     active: ActiveModule,
+    /// The manifest of the new module.
     manifest: Manifest,
+    /// False if the new module starts with empty data, so that there is none to check.
     keeps_data: bool,
     candidate: Arc<DryRunCandidate>,
 }
 
 impl ModuleManager {
-    /// Checks a stored module once the nodes have compiled it. Leaves out changes of the data at the places
-    /// `accepted`. Changes nothing. Cancel-safe: the same request then joins the check that has begun.
+    /// Checks a stored module once the nodes have compiled it, and changes nothing. The report leaves out changes of
+    /// the data at the field paths `accepted`. Cancel-safe: a repeated request joins the check that has begun.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything, [`Error::CheckUnfinished`], and
@@ -52,34 +74,26 @@ impl ModuleManager {
         checks_data: bool,
         accepted: &[String],
     ) -> Result<CheckReport, Error> {
-        let pause = checks_data.then(ExpectedPause::default);
-        let mut report = CheckReport { pause, ..CheckReport::default() };
+        let mut report = CheckReport::default();
+        if checks_data {
+            report.pause = Some(ExpectedPause::default());
+        }
         let Some(replacement) = self.replacement(request).await? else { return Ok(report) };
         self.set_skipped(&replacement.subject, !checks_data);
         if checks_data && replacement.keeps_data {
-            let task = self.join_check(&replacement, CheckTask::serves_check).await?;
-            let verdict = self.verdict(&task, accepted).await?.accepting(accepted)?;
+            let task = self.join_or_start_check(&replacement, CheckTask::can_serve_check).await?;
+            let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;
             report.data = verdict.data;
             report.pause = Some(verdict.pause);
         }
-        let Replacement { active, manifest, candidate, .. } = replacement;
-        // A module with another name is another service, with clients of its own.
-        if active.manifest.name == manifest.name {
-            let old_code = self.code(active.hash).await?;
-            let old = Version { hash: active.hash, manifest: active.manifest };
-            let new = Version { hash: request.hash, manifest };
-            let turn = Arc::clone(&self.client_check_turn).lock_owned().await;
-            let deps = Arc::clone(&self.deps);
-            let comparing = self.on_own_thread(turn, move |caller| async move {
-                let dry_run = DryRun::new(&deps, &candidate, &caller).await?;
-                dry_run.changes((&old, &old_code), (&new, &candidate.code))
-            });
-            report.changes = comparing.await?;
+        // A module with a different name is a different service, with clients of its own.
+        if replacement.active.manifest.name == replacement.manifest.name {
+            report.changes = self.changes_for_clients(replacement).await?;
         }
         Ok(report)
     }
 
-    /// As [`ModuleManager::activate`], but only if the data passes the check. Relies on a check that has just passed.
+    /// Like [`ModuleManager::activate`], but only if the data passes the check. Reuses a check that has just passed.
     ///
     /// # Errors
     /// Also [`Error::DataUnreadable`], [`Error::LosesData`], and those of [`ModuleManager::check`].
@@ -88,18 +102,21 @@ impl ModuleManager {
         request: &ActivationRequest,
         accepted: &[String],
     ) -> Result<ActivatedModule, Error> {
-        let replacement = self.replacement(request).await?;
-        let Some(replacement) =
-            replacement.filter(|it| it.keeps_data && !self.is_skipped(&it.subject))
-        else {
+        let needs_check = |replacement: &Replacement| {
+            replacement.keeps_data && !self.is_skipped(&replacement.subject)
+        };
+        let Some(replacement) = self.replacement(request).await?.filter(needs_check) else {
             return self.activate(request).await;
         };
-        let task = self.join_check(&replacement, |task| task.serves_activation(accepted)).await?;
-        self.verdict(&task, accepted).await?.require_pass(&task.accepted())?;
-        // The check says nothing about another module than the one that was active.
+        let task = self
+            .join_or_start_check(&replacement, |task| task.can_serve_activation(accepted))
+            .await?;
+        let verdict = self.wait_for_verdict(&task, accepted).await?;
+        verdict.require_pass(&task.accepted())?;
+        // The verdict is valid only as long as the same module is active.
         let request =
             ActivationRequest { expected: Some(replacement.active.hash), ..request.clone() };
-        self.activate_after(&request, self.clearance(&task)).await
+        self.activate_after(&request, self.wait_for_clearance(&task)).await
     }
 
     /// Returns the progress of the check that this node runs.
@@ -107,12 +124,15 @@ impl ModuleManager {
         self.checks.lock().newest.as_ref()?.progress()
     }
 
-    /// Returns the number of steps that the activation of `hash` has needed in the last check.
+    /// Returns the number of steps that the activation of `hash` took in the last check.
     pub fn expected_steps(&self, hash: ModuleHash) -> Option<u32> {
         self.checks.lock().newest.as_ref()?.steps_of(hash)
     }
 
-    /// Returns `None` if nothing is replaced, or if the activation has begun already.
+    /// Validates the request, and waits until the nodes have compiled its module.
+    ///
+    /// Returns `None` if there is nothing to check: no module is active, or the requested one is active already, or its
+    /// migration has begun.
     async fn replacement(&self, request: &ActivationRequest) -> Result<Option<Replacement>, Error> {
         let hash = request.hash;
         self.mark_in_use(hash);
@@ -120,21 +140,21 @@ impl ModuleManager {
         let view = self.deps.state.view();
         let limits = query::limits(&*view)?;
         let migration = query::migration(&*view)?;
-        let active = query::active_module(&*view)?.filter(|active| active.hash != hash);
+        let active = query::active_module(&*view)?;
         drop(view);
-        let active = match (active, migration) {
-            (Some(active), None) => active,
-            (Some(_), Some(migration)) if migration.next.hash != hash => {
-                return Err(Error::Migrating);
-            }
-            _ => return Ok(None),
-        };
+
+        let Some(active) = active.filter(|active| active.hash != hash) else { return Ok(None) };
+        if let Some(migration) = migration {
+            return if migration.next.hash == hash { Ok(None) } else { Err(Error::Migrating) };
+        }
         if request.expected.is_some_and(|expected| expected != active.hash) {
             return Err(Error::Superseded { active: active.hash });
         }
-        let (code, manifest) = self.check_admission(self.code(hash).await?, &limits).await?;
+        let code = self.code(hash).await?;
+        let (code, manifest) = self.check_admission(code, &limits).await?;
         let method = self.activation_method(request.mode, Some(&active), &manifest)?;
         self.wait_until_ready(hash, request.quorum, request.wait).await?;
+
         let candidate = DryRunCandidate {
             hash,
             code,
@@ -152,57 +172,83 @@ impl ModuleManager {
         }))
     }
 
+    /// Returns the changes that clients of the active module would notice.
+    async fn changes_for_clients(&self, replacement: Replacement) -> Result<Vec<Change>, Error> {
+        let Replacement { active, manifest, candidate, .. } = replacement;
+        let active_code = self.code(active.hash).await?;
+        let turn = Arc::clone(&self.client_check_turn).lock_owned().await;
+        let deps = Arc::clone(&self.deps);
+        self.on_own_thread(turn, move |watcher| async move {
+            let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
+            let old =
+                ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
+            let new =
+                ModuleVersion { hash: candidate.hash, manifest: &manifest, code: &candidate.code };
+            dry_run.client_changes(old, new)
+        })
+        .await
+    }
+
     fn set_skipped(&self, subject: &CheckSubject, is_skipped: bool) {
         let now = self.deps.driver.now();
-        let skipped = &mut self.checks.lock().skipped;
-        skipped.retain(|(other, at)| {
-            other != subject && now.saturating_duration_since(*at) < KEPT_TIME
-        });
+        let mut checks = self.checks.lock();
+        checks.skipped.retain(|skipped| skipped.subject != *subject && !skipped.has_expired(now));
         if is_skipped {
-            skipped.push((subject.clone(), now));
+            checks.skipped.push(SkippedCheck { subject: subject.clone(), requested_at: now });
         }
     }
 
     fn is_skipped(&self, subject: &CheckSubject) -> bool {
         let now = self.deps.driver.now();
-        let skipped = &self.checks.lock().skipped;
-        skipped
+        let checks = self.checks.lock();
+        checks
+            .skipped
             .iter()
-            .any(|(other, at)| other == subject && now.saturating_duration_since(*at) < KEPT_TIME)
+            .any(|skipped| skipped.subject == *subject && !skipped.has_expired(now))
     }
 
-    /// Returns the check of this replacement if it `serves`, and otherwise begins one. Waits for the check of another
-    /// module while a client wants that.
-    async fn join_check(
+    /// Returns the newest check if it is about this replacement, and `is_usable`. Otherwise starts a new one. Waits
+    /// while another client still needs the check of a different module.
+    async fn join_or_start_check(
         &self,
         replacement: &Replacement,
-        serves: impl Fn(&CheckTask) -> bool,
+        is_usable: impl Fn(&CheckTask) -> bool,
     ) -> Result<Arc<CheckTask>, Error> {
-        let subject = &replacement.subject;
         loop {
-            {
-                let now = self.deps.driver.now();
-                let newest = &mut self.checks.lock().newest;
-                match newest {
-                    Some(task) if task.subject == *subject && serves(task) => {
-                        return Ok(Arc::clone(task));
-                    }
-                    Some(task) if !task.gives_way_to(subject, now) => {}
-                    _ => {
-                        if let Some(replaced) = newest.take() {
-                            replaced.end(Err(Error::Busy));
-                        }
-                        return Ok(Arc::clone(newest.insert(self.begin_check(replacement)?)));
-                    }
-                }
+            if let Some(task) = self.try_join_or_start_check(replacement, &is_usable)? {
+                return Ok(task);
             }
-            self.mark_in_use(subject.hash);
-            self.deps.driver.sleep(POLL_PAUSE).await;
-            self.require_active(replacement)?;
+            self.mark_in_use(replacement.subject.hash);
+            self.deps.driver.sleep(POLL_INTERVAL).await;
+            self.require_same_active_module(replacement)?;
         }
     }
 
-    fn require_active(&self, replacement: &Replacement) -> Result<(), Error> {
+    /// Returns `None` if the request must wait for the check of a different module.
+    fn try_join_or_start_check(
+        &self,
+        replacement: &Replacement,
+        is_usable: impl Fn(&CheckTask) -> bool,
+    ) -> Result<Option<Arc<CheckTask>>, Error> {
+        let now = self.deps.driver.now();
+        let mut checks = self.checks.lock();
+        if let Some(newest) = &checks.newest {
+            if newest.subject == replacement.subject && is_usable(newest) {
+                return Ok(Some(Arc::clone(newest)));
+            }
+            if !newest.may_be_replaced_by(&replacement.subject, now) {
+                return Ok(None);
+            }
+        }
+        if let Some(replaced) = checks.newest.take() {
+            replaced.end(Err(Error::Busy));
+        }
+        let task = self.start_check(replacement)?;
+        checks.newest = Some(Arc::clone(&task));
+        Ok(Some(task))
+    }
+
+    fn require_same_active_module(&self, replacement: &Replacement) -> Result<(), Error> {
         match self.active_module()? {
             Some(active) if active.index != replacement.active.index => {
                 Err(Error::Superseded { active: active.hash })
@@ -211,16 +257,18 @@ impl ModuleManager {
         }
     }
 
-    fn begin_check(&self, replacement: &Replacement) -> Result<Arc<CheckTask>, Error> {
+    /// Starts the thread that checks the data.
+    fn start_check(&self, replacement: &Replacement) -> Result<Arc<CheckTask>, Error> {
         let task = Arc::new(CheckTask::new(replacement.subject.clone(), self.deps.driver.now()));
-        let running = Arc::clone(&task);
+        let task_of_thread = Arc::clone(&task);
         let candidate = Arc::clone(&replacement.candidate);
         let deps = Arc::clone(&self.deps);
         let turn = Arc::clone(&self.data_check_turn);
         let run = async move {
-            // A replaced check needs a moment to notice its end.
+            // The thread of a replaced check needs a moment to notice that it has ended.
             let _turn = turn.lock().await;
-            running.end(FullCheck::run(&deps, &running, &candidate).await);
+            let clearance = FullCheck::run(&deps, &task_of_thread, &candidate).await;
+            task_of_thread.end(clearance);
         };
         // The thread ends by itself when this node stops leading.
         let thread = self.deps.driver.thread("quorate-check", STACK_BYTES, run);
@@ -228,34 +276,40 @@ impl ModuleManager {
         Ok(task)
     }
 
-    async fn verdict(&self, task: &CheckTask, accepted: &[String]) -> Result<Verdict, Error> {
+    async fn wait_for_verdict(
+        &self,
+        task: &CheckTask,
+        accepted: &[String],
+    ) -> Result<Verdict, Error> {
         loop {
-            self.keep_check(task)?;
+            self.keep_check_alive(task)?;
             if let Some(verdict) = task.deliver(accepted) {
                 return verdict;
             }
-            self.deps.driver.sleep(POLL_PAUSE).await;
+            self.deps.driver.sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn clearance(&self, task: &CheckTask) -> Clearance {
-        let mut cleared = task.request_clearance();
+    /// Waits until the check has also covered the newest writes, so that the activation can be proposed.
+    async fn wait_for_clearance(&self, task: &CheckTask) -> Clearance {
+        let mut receiver = task.request_clearance();
         loop {
-            self.keep_check(task)?;
+            self.keep_check_alive(task)?;
             tokio::select! {
                 biased;
-                cleared = &mut cleared => return cleared.unwrap_or(Err(Error::Busy)),
-                () = self.deps.driver.sleep(POLL_PAUSE) => {}
+                clearance = &mut receiver => return clearance.unwrap_or(Err(Error::Busy)),
+                () = self.deps.driver.sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn keep_check(&self, task: &CheckTask) -> Result<(), Error> {
+    /// Keeps the check from expiring, and its module from being removed. Fails if this node no longer leads.
+    fn keep_check_alive(&self, task: &CheckTask) -> Result<(), Error> {
         if !self.deps.gateway.is_serving() {
             return Err(self.not_leader());
         }
         self.mark_in_use(task.subject.hash);
-        task.keep(self.deps.driver.now());
+        task.keep_alive(self.deps.driver.now());
         Ok(())
     }
 }

@@ -1,7 +1,14 @@
-//! The state that a check of the data shares with the requests that wait for it.
+//! The state that the thread of a data check (`full_check`) shares with the requests that wait for it (`check`).
 //!
-//! A check can outlast a request, so a repeated request joins it. The check runs, has a verdict, and then waits for its
-//! activation. It ends with the activation, when another check replaces it, or when no client has asked for a minute.
+//! A check can outlast a request, so a repeated request joins it. A check goes through these states:
+//!
+//! 1. *Running*: the thread reads the data, and reports its progress.
+//! 2. *Decided*: the thread has published a [`Verdict`], which requests can fetch. It waits for an activation.
+//! 3. *Clearing*: an activation has asked for its [`Clearance`]. The thread checks the newest writes. If these do not
+//!    pass, it goes back to state 1.
+//! 4. *Ended*: the activation has its clearance, or the check has failed.
+//!
+//! In any state, the check also ends when another check replaces it, or when no request has asked for it for a minute.
 
 use std::time::Duration;
 
@@ -15,51 +22,56 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::modules::{ActivationRequest, Error};
 
-/// Time for which a check, or the wish to skip it, outlasts the last request.
-pub(super) const KEPT_TIME: Duration = Duration::from_secs(60);
-/// The check of another module may replace one for which no client has asked in this time.
+/// A check, or the wish to skip one, expires this long after the last request.
+pub(super) const EXPIRY_TIME: Duration = Duration::from_secs(60);
+/// For this long after the last request, the check of a different module must wait for this one.
 const PROTECTED_TIME: Duration = Duration::from_secs(2);
 
-/// The activation that is checked.
+/// Identifies the activation that is checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CheckSubject {
-    /// The entry that activated the module to be replaced.
-    since: u64,
+    /// Index of the entry that activated the module to be replaced.
+    active_since: u64,
+    /// The new module.
     pub(super) hash: ModuleHash,
+    /// The argument of its migration.
     argument: Vec<u8>,
 }
 
 impl CheckSubject {
     pub(super) fn new(active: &ActiveModule, request: &ActivationRequest) -> Self {
-        Self { since: active.index, hash: request.hash, argument: request.argument.clone() }
+        Self { active_since: active.index, hash: request.hash, argument: request.argument.clone() }
     }
 }
 
+/// The findings of a check. Whether they refuse the module depends on the changes that the operator accepts.
 #[derive(Debug, Clone)]
 pub(super) struct Verdict {
-    /// `None` if the module has no check, or if its activation fails at once. The real one then says why.
+    /// `None` if the module has no function for the check. Also `None` if its activation fails in the first step: the
+    /// real activation then reports the reason.
     pub(super) data: Option<DataCheckReport>,
     pub(super) pause: ExpectedPause,
 }
 
 impl Verdict {
-    /// Leaves out the changes at the places `accepted`.
+    /// Removes the changes at the field paths `accepted`.
     ///
     /// # Errors
-    /// [`Error::CheckUnfinished`] if nothing else is left to refuse the module for, although rows were left out.
+    /// [`Error::CheckUnfinished`] if no finding is left, but the check has not compared all rows.
     pub(super) fn accepting(mut self, accepted: &[String]) -> Result<Self, Error> {
         if let Some(data) = &mut self.data {
             data.accept(accepted);
             if data.error.is_none() && !data.complete {
-                return Err(Error::CheckUnfinished("the module changes too many places"));
+                return Err(Error::CheckUnfinished("the module changes too many fields"));
             }
         }
         Ok(self)
     }
 
-    /// Returns the error of an activation that this verdict refuses.
+    /// Fails if the verdict refuses the activation, even though the changes at the field paths `accepted` are allowed.
     pub(super) fn require_pass(self, accepted: &[String]) -> Result<(), Error> {
         match self.accepting(accepted)?.data {
+            // Only a value that cannot be decoded comes with a hint.
             Some(DataCheckReport { error: Some(error), hint: Some(hint), .. }) => {
                 Err(Error::DataUnreadable(format!("{error} ({hint})")))
             }
@@ -67,33 +79,41 @@ impl Verdict {
             _ => Ok(()),
         }
     }
+
+    pub(super) fn passes(&self, accepted: &[String]) -> bool {
+        self.clone().require_pass(accepted).is_ok()
+    }
 }
 
-/// Allows an activation. It has a hold if the data must not change before the activation is proposed.
+/// `Ok` allows the activation. If the data must not change before the activation is proposed, it contains a hold: the
+/// gateway proposes nothing else while that exists.
 pub(super) type Clearance = Result<Option<ProposalHold>, Error>;
 
 #[derive(Debug)]
 pub(in crate::modules) struct CheckTask {
     pub(super) subject: CheckSubject,
     state: Mutex<TaskState>,
-    /// Is notified when an activation begins to wait.
+    /// Wakes the thread when an activation asks for its clearance.
     pub(super) activation_wanted: Notify,
 }
 
 #[derive(Debug)]
 struct TaskState {
-    /// `None` while the check does not work.
+    /// `None` while the thread is idle.
     progress: Option<CheckProgress>,
+    /// The newest verdict, or the error with which the check has ended.
     verdict: Option<Result<Verdict, Error>>,
-    /// A client has got the verdict.
+    /// A request has fetched the verdict.
     is_delivered: bool,
-    /// The places whose change a client has allowed.
+    /// The field paths whose change these requests have allowed.
     accepted: Vec<String>,
-    asked_at: Instant,
+    last_request_at: Instant,
+    /// The activation that waits for its clearance.
     activation: Option<oneshot::Sender<Clearance>>,
     has_ended: bool,
 }
 
+// The methods for requests.
 impl CheckTask {
     pub(super) fn new(subject: CheckSubject, now: Instant) -> Self {
         let state = TaskState {
@@ -101,7 +121,7 @@ impl CheckTask {
             verdict: None,
             is_delivered: false,
             accepted: Vec::new(),
-            asked_at: now,
+            last_request_at: now,
             activation: None,
             has_ended: false,
         };
@@ -110,81 +130,105 @@ impl CheckTask {
         task
     }
 
-    /// Returns true if a request for the same subject can use this check. A client that asks for a verdict again gets a
-    /// new one, because it may have corrected the data.
-    pub(super) fn serves_check(&self) -> bool {
+    /// Returns true if a request to check the same subject can join this check. An operator who has seen the verdict
+    /// and asks again gets a new check, because the data may have been corrected.
+    pub(super) fn can_serve_check(&self) -> bool {
         let state = self.state.lock();
         !state.has_ended && !state.is_delivered
     }
 
-    /// As [`CheckTask::serves_check`], but an activation also relies on a check that has passed.
-    pub(super) fn serves_activation(&self, accepted: &[String]) -> bool {
+    /// Returns true if a request to activate the same subject can join this check. Unlike a request to check, it can
+    /// also use a delivered verdict, if that has passed.
+    pub(super) fn can_serve_activation(&self, accepted: &[String]) -> bool {
         let state = self.state.lock();
-        let accepted = [&state.accepted, accepted].concat();
-        let passes = |verdict: &Verdict| verdict.clone().require_pass(&accepted).is_ok();
-        let has_passed = matches!(&state.verdict, Some(Ok(verdict)) if passes(verdict));
+        let all_accepted = [state.accepted.as_slice(), accepted].concat();
+        let has_passed =
+            matches!(&state.verdict, Some(Ok(verdict)) if verdict.passes(&all_accepted));
         !state.has_ended && (!state.is_delivered || has_passed)
     }
 
-    /// Returns true if the check of `other` may end this one.
-    pub(super) fn gives_way_to(&self, other: &CheckSubject, now: Instant) -> bool {
+    /// Returns true if a new check of `other` may end this one.
+    pub(super) fn may_be_replaced_by(&self, other: &CheckSubject, now: Instant) -> bool {
         let state = self.state.lock();
-        let is_refused = match &state.verdict {
-            Some(Ok(verdict)) => verdict.clone().require_pass(&state.accepted).is_err(),
-            _ => false,
-        };
-        state.has_ended
-            || (state.is_delivered && is_refused)
-            || self.subject == *other
-            || self.subject.since != other.since
-            || now.saturating_duration_since(state.asked_at) > PROTECTED_TIME
+        let was_refused = state.is_delivered
+            && matches!(&state.verdict, Some(Ok(verdict)) if !verdict.passes(&state.accepted));
+        let is_repeated = self.subject == *other;
+        let active_module_has_changed = self.subject.active_since != other.active_since;
+        let is_abandoned = now.saturating_duration_since(state.last_request_at) > PROTECTED_TIME;
+        state.has_ended || was_refused || is_repeated || active_module_has_changed || is_abandoned
     }
 
-    /// Notes that a client still waits.
-    pub(super) fn keep(&self, now: Instant) {
-        self.state.lock().asked_at = now;
+    /// Records that a request still waits for this check.
+    pub(super) fn keep_alive(&self, now: Instant) {
+        self.state.lock().last_request_at = now;
     }
 
-    /// Returns the verdict for a client that allows changes at the places `accepted`, if there is one.
+    /// Hands the verdict to a request that allows changes at the field paths `accepted`. Returns `None` while there is
+    /// no verdict yet.
     pub(super) fn deliver(&self, accepted: &[String]) -> Option<Result<Verdict, Error>> {
         let mut state = self.state.lock();
-        let ended = || state.has_ended.then_some(Err(Error::Busy));
-        let verdict = state.verdict.clone().or_else(ended)?;
+        let verdict = match &state.verdict {
+            Some(verdict) => verdict.clone(),
+            None if state.has_ended => Err(Error::Busy),
+            None => return None,
+        };
         state.is_delivered = true;
         state.accepted.extend_from_slice(accepted);
         Some(verdict)
     }
 
+    /// Returns the field paths whose change any request has allowed.
     pub(super) fn accepted(&self) -> Vec<String> {
         self.state.lock().accepted.clone()
     }
 
-    /// Asks the check to cover the newest data. If it has ended, the receiver is closed.
+    /// Asks the thread to check the newest writes. If the check has ended, the receiver is closed.
     pub(super) fn request_clearance(&self) -> oneshot::Receiver<Clearance> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        state.activation = Some(sender).filter(|_| !state.has_ended);
+        if !state.has_ended {
+            state.activation = Some(sender);
+        }
         self.activation_wanted.notify_one();
         receiver
     }
 
+    pub(in crate::modules) fn progress(&self) -> Option<CheckProgress> {
+        let state = self.state.lock();
+        if state.has_ended { None } else { state.progress.clone() }
+    }
+
+    /// Returns the number of steps that the activation of `hash` took on the copy.
+    pub(in crate::modules) fn steps_of(&self, hash: ModuleHash) -> Option<u32> {
+        match &self.state.lock().verdict {
+            Some(Ok(verdict)) if self.subject.hash == hash => Some(verdict.pause.steps),
+            _ => None,
+        }
+    }
+}
+
+// The methods for the thread.
+impl CheckTask {
     pub(super) fn has_waiting_activation(&self) -> bool {
         self.state.lock().activation.as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
+    /// Returns false once the check has ended or expired.
     pub(super) fn is_wanted(&self, now: Instant) -> bool {
         let state = self.state.lock();
-        !state.has_ended && now.saturating_duration_since(state.asked_at) < KEPT_TIME
+        !state.has_ended && now.saturating_duration_since(state.last_request_at) < EXPIRY_TIME
     }
 
+    /// `total` is the amount of work in the stage, if it is known.
     pub(super) fn begin_stage(&self, stage: CheckStage, total: Option<u64>) {
         let hash = self.subject.hash.to_string();
         self.state.lock().progress = Some(CheckProgress { hash, stage, done: 0, total });
     }
 
-    pub(super) fn advance(&self, count: u64) {
-        if let Some(CheckProgress { done, total, .. }) = &mut self.state.lock().progress {
-            *done = (*done + count).min(total.unwrap_or(u64::MAX));
+    pub(super) fn add_progress(&self, count: u64) {
+        if let Some(progress) = &mut self.state.lock().progress {
+            let limit = progress.total.unwrap_or(u64::MAX);
+            progress.done = (progress.done + count).min(limit);
         }
     }
 
@@ -194,7 +238,7 @@ impl CheckTask {
         state.progress = None;
     }
 
-    /// Ends the check, and gives the result to the requests that wait.
+    /// Ends the check, and gives the result to the requests that wait. A request calls this too, to replace the check.
     pub(super) fn end(&self, result: Clearance) {
         let mut state = self.state.lock();
         state.has_ended = true;
@@ -203,21 +247,8 @@ impl CheckTask {
             state.verdict = Some(Err(error.clone()));
         }
         if let Some(activation) = state.activation.take() {
-            // Without a receiver, the hold is dropped, and so ends.
+            // If the activation was cancelled, this drops the hold, so commands continue.
             let _ = activation.send(result);
-        }
-    }
-
-    pub(in crate::modules) fn progress(&self) -> Option<CheckProgress> {
-        let state = self.state.lock();
-        state.progress.clone().filter(|_| !state.has_ended)
-    }
-
-    /// Returns the number of steps that the activation of `hash` has needed on the copy.
-    pub(in crate::modules) fn steps_of(&self, hash: ModuleHash) -> Option<u32> {
-        match &self.state.lock().verdict {
-            Some(Ok(verdict)) if self.subject.hash == hash => Some(verdict.pause.steps),
-            _ => None,
         }
     }
 }

@@ -1,12 +1,17 @@
-//! Finds the changes that the clients of the active module would notice.
+//! Finds the changes that clients of the active module would notice after an activation.
+//!
+//! `quorate_schema` does the comparison. Besides both schemas, it needs both modules to convert example payloads from
+//! and to JSON. This file runs the modules for it.
 
 use std::cell::RefCell;
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn, Modules as _};
+use quorate_core::module::{
+    Export, Instance, Manifest, ModuleHash, ModuleReturn, PayloadKind, Trap,
+};
 use quorate_core::state::Fault;
-use quorate_gateway::place::StoredPlace;
-use quorate_schema::{Change, Converter, Interface, Kind, Schema};
+use quorate_gateway::reserved::stored_place;
+use quorate_schema::{Change, Converter, Interface, Schema};
 
 use super::DryRun;
 use crate::modules::Error;
@@ -14,88 +19,116 @@ use crate::modules::Error;
 /// Fuel for converting one example of a payload.
 const CONVERSION_FUEL: u64 = 50_000_000;
 
-pub(super) struct Version {
+/// One of the two modules that are compared.
+#[derive(Clone, Copy)]
+pub(super) struct ModuleVersion<'a> {
     pub(super) hash: ModuleHash,
-    pub(super) manifest: Manifest,
+    pub(super) manifest: &'a Manifest,
+    pub(super) code: &'a [u8],
 }
 
 impl DryRun<'_> {
-    /// Compares two versions, each with its code.
-    pub(super) fn changes(
+    /// Returns the changes from `old` to `new`, the worst first. `new` must be the candidate, which is loaded already.
+    pub(super) fn client_changes(
         &self,
-        old: (&Version, &[u8]),
-        new: (&Version, &[u8]),
+        old: ModuleVersion<'_>,
+        new: ModuleVersion<'_>,
     ) -> Result<Vec<Change>, Error> {
-        self.modules.load(old.0.hash, old.1, &self.candidate.limits.module)??;
-        let [old, new] = [old, new].map(|(version, code)| Conversions {
-            dry_run: self,
-            version,
-            schema: Schema::of_module(code).ok().flatten(),
-            instance: RefCell::new(Ok(None)),
-        });
+        self.modules.load(old.hash, old.code, &self.candidate.limits.module)??;
+        let old = ModuleConverter::new(self, old);
+        let new = ModuleConverter::new(self, new);
         let mut changes = old.interface().changes_to(&new.interface());
-        let place = StoredPlace::read(&*self.deps.state.view())?;
+
+        // Some changes matter only if the service has several partitions.
+        let place = stored_place(&*self.deps.state.view())?;
         if place.is_some_and(|place| place.count > 1)
-            && let (Some(old), Some(new)) = (&old.schema, &new.schema)
+            && let Some(old_schema) = &old.schema
+            && let Some(new_schema) = &new.schema
         {
-            changes.extend(old.changes_for_partitions(new));
+            changes.extend(old_schema.changes_for_partitions(new_schema));
             changes.sort_by_key(|change| change.impact);
         }
-        old.instance.into_inner()?;
-        new.instance.into_inner()?;
+
+        if let Some(fault) = old.fault.take().or_else(|| new.fault.take()) {
+            return Err(fault.into());
+        }
         Ok(changes)
     }
 }
 
 /// Converts payloads with one version of the module.
-struct Conversions<'a> {
+struct ModuleConverter<'a> {
     dry_run: &'a DryRun<'a>,
-    version: &'a Version,
+    version: ModuleVersion<'a>,
     schema: Option<Schema>,
-    /// The instance for the next call, or the failure of this node, which spoils the comparison.
-    instance: RefCell<Result<Option<Box<dyn Instance>>, Fault>>,
+    /// The instance of the previous conversion, if it can be used again.
+    instance: RefCell<Option<Box<dyn Instance>>>,
+    /// A failure of this node, as opposed to one of the module. [`Converter`] cannot report it, so it is kept here. It
+    /// makes the whole comparison invalid.
+    fault: RefCell<Option<Fault>>,
 }
 
-impl Conversions<'_> {
+impl<'a> ModuleConverter<'a> {
+    fn new(dry_run: &'a DryRun<'a>, version: ModuleVersion<'a>) -> Self {
+        Self {
+            dry_run,
+            version,
+            schema: Schema::of_module(version.code).ok().flatten(),
+            instance: RefCell::new(None),
+            fault: RefCell::new(None),
+        }
+    }
+
     fn interface(&self) -> Interface<'_> {
         let codec = &self.version.manifest.codec;
         Interface { codec, schema: self.schema.as_ref(), converter: Some(self) }
     }
 
-    fn convert(&self, export: Export, kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let DryRun { modules, candidate, .. } = self.dry_run;
-        let called = self.instance.replace(Ok(None)).and_then(|instance| {
-            if self.dry_run.is_cancelled() {
-                return Err(Fault::new("the client has gone"));
+    fn convert(&self, export: Export, kind: PayloadKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        // After a fault, the result of the comparison is dropped. So the error needs no message.
+        if self.fault.borrow().is_some() {
+            return Err(String::new());
+        }
+        let input = [&[kind as u8], bytes].concat();
+        let outcome = match self.call(export, &input) {
+            Ok(outcome) => outcome,
+            Err(fault) => {
+                *self.fault.borrow_mut() = Some(fault);
+                return Err(String::new());
             }
-            let new = || modules.instantiate(self.version.hash, &candidate.limits.module);
-            let mut instance = instance.map_or_else(new, Ok)?;
-            let input = [&[kind as u8], bytes].concat();
-            let called =
-                instance.call(export, &input, CONVERSION_FUEL, &mut CallContext::default())?;
-            *self.instance.borrow_mut() = Ok((!called.discard_instance).then_some(instance));
-            Ok(called.outcome)
-        });
-        match called {
-            Ok(Ok(ModuleReturn::Success(converted))) => Ok(converted),
-            Ok(Ok(ModuleReturn::ApplicationError { payload, .. })) => {
+        };
+        match outcome {
+            Ok(ModuleReturn::Success(converted)) => Ok(converted),
+            Ok(ModuleReturn::ApplicationError { payload, .. }) => {
                 Err(String::from_utf8_lossy(&payload).into_owned())
             }
-            Ok(outcome) => Err(format!("the conversion of JSON fails: {outcome:?}")),
-            Err(fault) => {
-                *self.instance.borrow_mut() = Err(fault);
-                Err(String::new())
-            }
+            other => Err(format!("the conversion of JSON fails: {other:?}")),
         }
+    }
+
+    fn call(&self, export: Export, input: &[u8]) -> Result<Result<ModuleReturn, Trap>, Fault> {
+        if self.dry_run.is_cancelled() {
+            return Err(Fault::new("the client has gone"));
+        }
+        let limits = &self.dry_run.candidate.limits.module;
+        let mut instance = match self.instance.take() {
+            Some(instance) => instance,
+            None => self.dry_run.modules.instantiate(self.version.hash, limits)?,
+        };
+        let called = instance.call(export, input, CONVERSION_FUEL, &mut CallContext::default())?;
+        if !called.discard_instance {
+            *self.instance.borrow_mut() = Some(instance);
+        }
+        Ok(called.outcome)
     }
 }
 
-impl Converter for Conversions<'_> {
-    fn encode(&self, kind: Kind, json: &[u8]) -> Result<Vec<u8>, String> {
+impl Converter for ModuleConverter<'_> {
+    fn encode(&self, kind: PayloadKind, json: &[u8]) -> Result<Vec<u8>, String> {
         self.convert(Export::PayloadFromJson, kind, json)
     }
 
-    fn decode(&self, kind: Kind, payload: &[u8]) -> Result<Vec<u8>, String> {
+    fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String> {
         self.convert(Export::PayloadToJson, kind, payload)
     }
 }

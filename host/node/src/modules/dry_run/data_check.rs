@@ -1,14 +1,15 @@
-//! Lets the new module decode all its data during a dry run, and compares what both modules read.
+//! Two passes over the stored data, for a dry run and for the check before an activation.
 //!
-//! If a type has changed and the state version has not, no migration fails. The replay notices it only if
-//! recent commands or queries read such a value.
+//! First the new module decodes all values. Then `quorate_upgrade` compares what the active and the new module read
+//! from each row. This finds a type that has changed while the state version has not. No migration would fail for that,
+//! and a replay notices it only if a recent command or query reads such a value.
 
 use std::sync::Arc;
 
 use quorate_admin_api::DataCheckReport;
 use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
-use quorate_core::module::{Export, Modules as _, Trap};
+use quorate_core::module::{Export, Trap};
 use quorate_core::state::StateView;
 use quorate_runtime::drive::Instant;
 use quorate_upgrade::Upgrade;
@@ -20,19 +21,27 @@ use crate::modules::error::Error;
 /// Fuel for one call, which decodes about 1000 values. Enough for about a second.
 const CALL_FUEL: u64 = 1_000_000_000;
 
+/// The effect of an activation on the existing rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowEffect {
+    Unchanged,
+    /// The activation runs a migration that the module's author has written.
+    Migrated,
+}
+
 impl DryRun<'_> {
-    /// Checks the data in `state`. Returns `None` if the module does not export `quorate_check_data`.
+    /// Lets the new module decode the data in `state`. Returns `None` if it does not export `quorate_check_data`.
     pub(super) async fn check_data(
         &self,
         state: Arc<dyn StateView>,
         mut check: DataCheck,
     ) -> Result<Option<DataCheckReport>, Error> {
-        let (module, limits) = (self.candidate.hash, &self.candidate.limits.module);
+        let limits = &self.candidate.limits.module;
         let deadline = self.check_deadline();
         let mut has_more = true;
         while has_more {
             let mut context = CallContext::new(Arc::clone(&state), Access::Reads, limits.clone());
-            let mut instance = self.modules.instantiate(module, limits)?;
+            let mut instance = self.modules.instantiate(self.candidate.hash, limits)?;
             let called =
                 instance.call(Export::CheckData, &check.input(), CALL_FUEL, &mut context)?;
             if called.outcome == Err(Trap::NoSuchExport) {
@@ -40,12 +49,13 @@ impl DryRun<'_> {
             }
             let values_before = check.values;
             has_more = check.add(called.outcome);
+            // A trap does not say which value caused it, so the row is searched for.
             if check.has_trapped
                 && let Some(row) = self.upgrade(&*state).trapping_row(&check.next)?
             {
                 check.error = check.error.map(|error| format!("{error}, {row}"));
             }
-            if !self.watcher.goes_on(check.values - values_before) {
+            if !self.watcher.should_continue(check.values - values_before) {
                 return Err(Error::Busy);
             }
             if self.is_past(deadline) {
@@ -62,39 +72,41 @@ impl DryRun<'_> {
         }))
     }
 
-    /// Adds the data that the module would lose or reinterpret after its activation on `copy`. If the module
-    /// cannot even decode the data, adds the remedy for that. With `changed`, only the rows of that view are compared.
+    /// Adds to `report` the data that the new module would lose or reinterpret after its activation on `copy`. With
+    /// `changed`, only the rows of that view are compared.
     ///
-    /// Returns true if the activation runs a migration of the author.
+    /// If `report` says that the module cannot even decode the data, nothing is compared, and only a hint is added.
     pub(super) fn compare_data(
         &self,
         copy: &ScratchState,
         changed: Option<&dyn StateView>,
         report: &mut DataCheckReport,
-    ) -> Result<bool, Error> {
+    ) -> Result<RowEffect, Error> {
         let deadline = self.check_deadline();
         let upgrade = Upgrade {
             before: &*copy.base,
             is_written: &|key| copy.is_written(key),
             changed,
-            goes_on: &|rows| self.watcher.goes_on(rows as u64) && !self.is_past(deadline),
+            goes_on: &|rows| self.watcher.should_continue(rows as u64) && !self.is_past(deadline),
             ..self.upgrade(copy)
         };
         if report.error.is_some() {
             report.hint = Some(upgrade.unreadable_hint()?.to_owned());
-            return Ok(false);
+            return Ok(RowEffect::Unchanged);
         }
         let comparison = upgrade.compare()?;
         report.set_changes(comparison.changes);
-        report.complete &= !comparison.is_unfinished;
+        if comparison.is_unfinished {
+            report.complete = false;
+        }
         report.warnings = comparison.warnings;
-        Ok(comparison.migrates)
+        Ok(if comparison.migrates { RowEffect::Migrated } else { RowEffect::Unchanged })
     }
 
-    /// Returns the upgrade that leaves `state` as it is.
+    /// Describes an activation of the new module that writes nothing to `state`.
     fn upgrade<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
         Upgrade {
-            modules: &self.modules,
+            modules: &*self.modules,
             limits: &self.candidate.limits.module,
             new: self.candidate.hash,
             before: state,

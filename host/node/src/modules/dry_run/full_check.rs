@@ -1,9 +1,19 @@
-//! Checks all data before an activation, while commands run.
+//! Checks all data before an activation, while commands keep changing it.
 //!
-//! The check tries the activation on one view, and lets the modules read all of it. It then checks the keys that
-//! commands have changed meanwhile, in rounds that get shorter. During the last round the gateway holds back its
-//! proposals, so the data that has passed is the data that the new module gets. If a round finds something, the whole
-//! check begins again, and gives the verdict.
+//! The check runs on a thread of its own, in these steps:
+//!
+//! 1. The *full pass* tries the activation on a copy of the state, and lets both modules read all data. Its result is
+//!    the verdict.
+//! 2. The check waits until an activation asks for its clearance. Meanwhile it collects the keys that commands change.
+//! 3. It checks these keys in *rounds*. Each round covers the writes during the one before, so the rounds get shorter.
+//! 4. During the last round, the gateway holds back all proposals. The activation gets this hold, so the data that has
+//!    passed is exactly the data that the new module gets.
+//!
+//! If a round does not pass, the check goes back to step 1, because only a full pass gives a verdict. [`Recheck`] has
+//! the cases in which steps 3 and 4 cannot work key by key.
+//!
+//! *Background work* is what the active module still does after its own activation: converting rows and filling
+//! indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,43 +24,61 @@ use quorate_core::data_check::DataCheck;
 use quorate_core::records::{Migration, NotActivated};
 use quorate_core::state::{Order, StateView, Value, Visit};
 use quorate_core::{keys, query};
-use quorate_gateway::ProposalRefused;
+use quorate_gateway::{ProposalHold, ProposalRefused};
 use quorate_trial::{Activation, TrialState as _};
 use quorate_upgrade::background;
 use tokio::task::yield_now;
 
 use super::changed_data::{ChangedData, ChangedView};
 use super::check_task::{CheckTask, Clearance, Verdict};
+use super::data_check::RowEffect;
 use super::moving_view::MovingView;
-use super::{DryRun, DryRunCandidate, KEYS_PER_TIME_CHECK, ScratchState, Watcher};
+use super::{DryRun, DryRunCandidate, KEYS_PER_STOP_CHECK, ScratchState, Watcher};
 use crate::modules::manager::ManagerDeps;
 use crate::modules::{ActivationFailure, Error};
 
-/// The check gives up if it had to begin this often, or if it has not caught up after this many rounds.
-const ATTEMPTS_MAX: u32 = 10;
-/// After a round that is this short or small, the next one can run while commands wait.
+/// The check fails after this many full passes.
+const FULL_PASSES_MAX: u32 = 10;
+/// Rounds in which the check tries to catch up with the commands.
+const ROUNDS_MAX: u32 = 10;
+/// After a round that is this short or this small, the next one can run while commands wait.
 const SHORT_ROUND: Duration = Duration::from_millis(100);
 const SMALL_ROUND_KEYS: usize = 200;
-/// If the rounds do not get that short, commands may wait for one of this length.
+/// If the rounds do not get that short, commands may wait for a round of this length.
 const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
-/// A quick migration of at most this many values is tried again while commands wait.
-const SMALL_DATA_VALUES: u64 = 1000;
+/// A quick migration of at most this many keys is tried again while commands wait.
+const SMALL_DATA_KEYS: u64 = 1000;
 /// Interval at which an idle check collects the changed keys, or looks at the background work.
-const IDLE_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The work that covers the writes after the checked view.
+/// The result of a full pass.
+struct FullPass {
+    verdict: Verdict,
+    recheck: Recheck,
+}
+
+/// Says how a round covers the writes that came after the full pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Recheck {
-    /// The activation leaves the rows as they are, so each one can be checked alone.
+    /// The activation leaves the rows as they are, so each changed row can be checked alone.
     ChangedKeys { compares_indexes: bool },
-    /// A migration may read anything, and the data is small.
+    /// A migration may read any key. The data is small enough to try the migration again.
     Everything,
-    /// The activation must still fail.
+    /// The activation failed in its first step. The round confirms that it still does.
     Failure,
-    /// The module has no check, or its migration is too long for a second trial.
+    /// There are no rounds. The module has no function for the check, or its migration is too long to try again.
     Nothing,
 }
 
+enum Round {
+    Passed {
+        changed_keys: usize,
+    },
+    /// The round has found a problem, or the changed keys are not known.
+    NeedsFullPass,
+}
+
+/// The result of the activation on a copy of the state.
 enum Trial {
     Succeeded { copy: ScratchState, pause: ExpectedPause },
     Failed { why: NotActivated, steps: u32 },
@@ -60,15 +88,17 @@ pub(super) struct FullCheck<'a> {
     deps: &'a ManagerDeps,
     task: &'a CheckTask,
     changed: Mutex<ChangedData<'a>>,
-    had_room: bool,
+    /// The disk was not low on space when the check started.
+    disk_had_room: bool,
 }
 
+/// The modules call this regularly while they read, so it also keeps collecting the changed keys.
 impl Watcher for FullCheck<'_> {
-    fn goes_on(&self, progress: u64) -> bool {
-        self.task.advance(progress);
+    fn should_continue(&self, progress: u64) -> bool {
+        self.task.add_progress(progress);
         self.changed.lock().collect();
-        // The pages that commands free are not used again while the trial of a migration holds its view.
-        let has_filled_disk = self.had_room && self.deps.reserve.is_low();
+        // The check itself can fill the disk: freed pages are not reused while the trial of a migration holds its view.
+        let has_filled_disk = self.disk_had_room && self.deps.reserve.is_low();
         !has_filled_disk
             && self.task.is_wanted(self.deps.driver.now())
             && self.deps.gateway.is_serving()
@@ -76,63 +106,50 @@ impl Watcher for FullCheck<'_> {
 }
 
 impl<'a> FullCheck<'a> {
-    /// Publishes a verdict in `task`, and returns when an activation has asked for its clearance.
+    /// Publishes a verdict in `task`. Returns the clearance once an activation has asked for it.
     pub(super) async fn run(
         deps: &'a ManagerDeps,
         task: &'a CheckTask,
         candidate: &DryRunCandidate,
     ) -> Clearance {
         let changed = Mutex::new(ChangedData::new(deps));
-        let check = Self { deps, task, changed, had_room: !deps.reserve.is_low() };
+        let check = Self { deps, task, changed, disk_had_room: !deps.reserve.is_low() };
         let dry_run = DryRun::new(deps, candidate, &check).await?;
-        for attempt in 0..ATTEMPTS_MAX {
-            let (verdict, mut recheck) = check.check_newest_view(&dry_run).await?;
+        for earlier_passes in 0..FULL_PASSES_MAX {
+            let FullPass { verdict, mut recheck } = check.full_pass(&dry_run).await?;
             task.publish(verdict.clone());
             check.wait_for_activation().await?;
             verdict.require_pass(&task.accepted())?;
-            // The check has passed again, so the preparation repairs the index that the last round has found.
-            if let (1.., Recheck::ChangedKeys { compares_indexes }) = (attempt, &mut recheck) {
-                *compares_indexes = false;
+
+            // A round has found something that this full pass accepts. That is a stale index, which the activation
+            // repairs. Further rounds must not fail for it again.
+            if earlier_passes > 0 && matches!(recheck, Recheck::ChangedKeys { .. }) {
+                recheck = Recheck::ChangedKeys { compares_indexes: false };
             }
             if recheck == Recheck::Nothing {
                 return Ok(None);
             }
-            if check.catch_up(&dry_run, recheck).await? {
-                let hold = deps.gateway.hold().await.map_err(|refused| match refused {
-                    ProposalRefused::NotLeader => deps.consensus.not_leader().into(),
-                    _ => Error::Busy,
-                })?;
-                if check.round(&dry_run, recheck).await?.is_some() {
-                    return Ok(Some(hold));
-                }
+            if let Some(hold) = check.check_later_writes(&dry_run, recheck).await? {
+                return Ok(Some(hold));
             }
         }
         Err(Error::CheckUnfinished("commands keep changing what it has checked"))
     }
 
-    fn ensure_wanted(&self, progress: u64) -> Result<(), Error> {
-        if self.goes_on(progress) { Ok(()) } else { Err(Error::Busy) }
+    /// Reports progress, and fails if the check should stop.
+    fn require_wanted(&self, progress: u64) -> Result<(), Error> {
+        if self.should_continue(progress) { Ok(()) } else { Err(Error::Busy) }
     }
 
-    async fn wait_for_activation(&self) -> Result<(), Error> {
-        while !self.task.has_waiting_activation() {
-            self.ensure_wanted(0)?;
-            tokio::select! {
-                biased;
-                () = self.task.activation_wanted.notified() => {}
-                () = self.deps.driver.sleep(IDLE_PAUSE) => {}
-            }
-        }
-        Ok(())
-    }
-
-    async fn check_newest_view(&self, dry_run: &DryRun<'_>) -> Result<(Verdict, Recheck), Error> {
+    /// Step 1.
+    async fn full_pass(&self, dry_run: &DryRun<'_>) -> Result<FullPass, Error> {
         loop {
-            let view = Arc::new(MovingView::new(self.changed.lock().begin()));
-            let has_work = has_running_work(&*view)?;
+            let view = Arc::new(MovingView::new(self.changed.lock().restart()));
+            let has_work = has_background_work(&*view)?;
             match self.try_activation(dry_run, view.clone()).await? {
                 Trial::Succeeded { copy, pause } => {
-                    // Rows that the trial has written fit only to the state from which it made them.
+                    // Rows that the trial has written match only the state from which it made them. So the view below
+                    // the copy may move only if there are none.
                     if !copy.has_changed_collections() {
                         self.changed.lock().keep_moving(&view);
                     }
@@ -142,23 +159,23 @@ impl<'a> FullCheck<'a> {
                     drop(view);
                     self.wait_for_background_work(dry_run).await?;
                 }
-                // The real activation fails as quickly, and all nodes then know the reason.
+                // The real activation may go ahead. It fails as quickly, and then all nodes know the reason.
                 Trial::Failed { steps: 1, .. } => {
-                    return Ok((
-                        Verdict { data: None, pause: ExpectedPause::default() },
-                        Recheck::Failure,
-                    ));
+                    let verdict = Verdict { data: None, pause: ExpectedPause::default() };
+                    return Ok(FullPass { verdict, recheck: Recheck::Failure });
                 }
                 Trial::Failed { why, .. } => {
-                    let failure =
-                        ActivationFailure { code: why.slug(), message: dry_run.explain(&why) };
-                    return Err(Error::NotActivated(failure));
+                    let message = dry_run.explain_failure(&why);
+                    return Err(Error::NotActivated(ActivationFailure {
+                        code: why.slug(),
+                        message,
+                    }));
                 }
             }
         }
     }
 
-    /// Runs the activation on a copy, up to the step after which commands would run again.
+    /// Runs the activation on a copy of `view`, up to the step after which commands would run again.
     async fn try_activation(
         &self,
         dry_run: &DryRun<'_>,
@@ -166,28 +183,27 @@ impl<'a> FullCheck<'a> {
     ) -> Result<Trial, Error> {
         self.task.begin_stage(CheckStage::Trying, None);
         let copy = dry_run.copy_with_module(view);
-        let began = self.deps.driver.now();
+        let started_at = self.deps.driver.now();
         let mut activation = Activation::new(&copy, dry_run.candidate.operation.clone())?;
-        while activation.step(&dry_run.modules, self.deps.driver.random())?
-            && activation.failure.is_none()
-            && query::migration(&copy)?.as_ref().is_some_and(Migration::holds_events)
-        {
-            self.ensure_wanted(1)?;
-            if copy.is_large() {
-                if self.deps.reserve.is_low() {
-                    return Err(Error::CheckUnfinished(
-                        "the disk has no room for the trial of the migration",
-                    ));
-                }
-                copy.move_to_disk(&self.deps.disk)?;
+        loop {
+            let has_next_step = activation.step(&*dry_run.modules, self.deps.driver.random())?;
+            if !has_next_step || activation.failure.is_some() {
+                break;
             }
+            let commands_still_wait =
+                query::migration(&copy)?.as_ref().is_some_and(Migration::holds_events);
+            if !commands_still_wait {
+                break;
+            }
+            self.require_wanted(1)?;
+            self.move_to_disk_if_large(&copy)?;
             yield_now().await;
         }
         let Activation { steps, failure, is_refused, .. } = activation;
         if is_refused {
             return Err(Error::Migrating);
         }
-        let took = self.deps.driver.now().saturating_duration_since(began);
+        let took = self.deps.driver.now().saturating_duration_since(started_at);
         let pause = ExpectedPause { milliseconds: took.as_millis() as u64, steps };
         Ok(match failure {
             Some(why) => Trial::Failed { why, steps },
@@ -195,80 +211,142 @@ impl<'a> FullCheck<'a> {
         })
     }
 
-    /// Waits until the work of each table has ended, or is stuck at a row.
+    fn move_to_disk_if_large(&self, copy: &ScratchState) -> Result<(), Error> {
+        if !copy.is_large() {
+            return Ok(());
+        }
+        if self.deps.reserve.is_low() {
+            let reason = "the disk has no room for the trial of the migration";
+            return Err(Error::CheckUnfinished(reason));
+        }
+        Ok(copy.move_to_disk(&self.deps.disk)?)
+    }
+
+    /// Waits until the background work of each table has ended, or is stuck at a row.
     async fn wait_for_background_work(&self, dry_run: &DryRun<'_>) -> Result<(), Error> {
         loop {
             let view: Arc<dyn StateView> = self.deps.state.view();
-            if !has_running_work(&*view)? {
+            if !has_background_work(&*view)? {
                 return Ok(());
             }
-            let tables = background::activities(&view, &dry_run.modules)?;
+            let tables = background::activities(&view, &*dry_run.modules)?;
             drop(view);
-            let running: Vec<_> =
-                tables.iter().flat_map(|table| &table.work).filter(|work| !work.failing).collect();
-            let total = running.iter().map(|work| work.done + work.rows_left()).sum();
-            self.task.begin_stage(CheckStage::Waiting, Some(total));
-            self.ensure_wanted(running.iter().map(|work| work.done).sum())?;
-            self.deps.driver.sleep(IDLE_PAUSE).await;
+            let mut rows_done = 0;
+            let mut rows_left = 0;
+            for work in tables.iter().flat_map(|table| &table.work) {
+                if !work.failing {
+                    rows_done += work.done;
+                    rows_left += work.rows_left();
+                }
+            }
+            self.task.begin_stage(CheckStage::Waiting, Some(rows_done + rows_left));
+            self.require_wanted(rows_done)?;
+            self.deps.driver.sleep(IDLE_INTERVAL).await;
         }
     }
 
+    /// Decodes and compares all data of `copy`, in which the new module is active. `pause` is what that activation
+    /// took.
     async fn check_copy(
         &self,
         dry_run: &DryRun<'_>,
         copy: &ScratchState,
         pause: ExpectedPause,
-    ) -> Result<(Verdict, Recheck), Error> {
-        let size = self.count(copy)?;
-        self.task.begin_stage(CheckStage::Decoding, Some(size.entries));
+    ) -> Result<FullPass, Error> {
+        let count = self.count_keys(copy)?;
+        self.task.begin_stage(CheckStage::Decoding, Some(count.all));
         let Some(mut report) = dry_run.check_data(copy.view(), DataCheck::default()).await? else {
-            return Ok((Verdict { data: None, pause }, Recheck::Nothing));
+            let verdict = Verdict { data: None, pause };
+            return Ok(FullPass { verdict, recheck: Recheck::Nothing });
         };
-        self.task.begin_stage(CheckStage::Comparing, Some(size.values));
-        let migrates = dry_run.compare_data(copy, None, &mut report)?;
-        self.ensure_wanted(0)?;
+        self.task.begin_stage(CheckStage::Comparing, Some(count.with_value));
+        let row_effect = dry_run.compare_data(copy, None, &mut report)?;
+        self.require_wanted(0)?;
+
+        let is_small = count.all <= SMALL_DATA_KEYS;
         let is_quick = Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND;
-        let recheck = if !migrates {
-            // The real preparation repairs the same indexes as the one on the copy.
-            Recheck::ChangedKeys { compares_indexes: !copy.has_changed_collections() }
-        } else if size.entries <= SMALL_DATA_VALUES && is_quick {
-            Recheck::Everything
-        } else {
-            let warning = "the rows that commands write after the start of the check are migrated without one";
-            report.warnings.push(warning.to_owned());
-            Recheck::Nothing
+        let recheck = match row_effect {
+            // If the trial has repaired indexes, the real activation repairs the same ones. Until then they are stale.
+            RowEffect::Unchanged => {
+                Recheck::ChangedKeys { compares_indexes: !copy.has_changed_collections() }
+            }
+            RowEffect::Migrated if is_small && is_quick => Recheck::Everything,
+            RowEffect::Migrated => {
+                let warning = "the rows that commands write after the start of the check are migrated unchecked";
+                report.warnings.push(warning.to_owned());
+                Recheck::Nothing
+            }
         };
-        Ok((Verdict { data: Some(report), pause }, recheck))
+        Ok(FullPass { verdict: Verdict { data: Some(report), pause }, recheck })
     }
 
-    fn count(&self, copy: &ScratchState) -> Result<EntryCount, Error> {
-        let mut count = EntryCount::default();
+    /// Counts the keys of the module. Stops early if the check should stop.
+    fn count_keys(&self, copy: &ScratchState) -> Result<KeyCount, Error> {
+        let mut count = KeyCount::default();
         let (start, end) = keys::module_data();
         copy.scan(&start, Some(&end), Order::Ascending, &mut |_, value: &Value| {
-            count.entries += 1;
-            count.values += u64::from(!value.is_empty());
-            let goes_on = count.entries % KEYS_PER_TIME_CHECK != 0 || self.goes_on(0);
-            if goes_on { Visit::More } else { Visit::Stop }
+            count.all += 1;
+            if !value.is_empty() {
+                count.with_value += 1;
+            }
+            let must_stop = count.all % KEYS_PER_STOP_CHECK == 0 && !self.should_continue(0);
+            if must_stop { Visit::Stop } else { Visit::More }
         })?;
         Ok(count)
     }
 
-    /// Checks the changed keys until few are left. Returns false if the whole check must begin again.
-    async fn catch_up(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<bool, Error> {
-        if !matches!(recheck, Recheck::ChangedKeys { .. }) {
-            return Ok(true);
+    /// Step 2.
+    async fn wait_for_activation(&self) -> Result<(), Error> {
+        while !self.task.has_waiting_activation() {
+            self.require_wanted(0)?;
+            tokio::select! {
+                biased;
+                () = self.task.activation_wanted.notified() => {}
+                () = self.deps.driver.sleep(IDLE_INTERVAL) => {}
+            }
         }
+        Ok(())
+    }
+
+    /// Steps 3 and 4. Returns the hold under which the last round has passed, or `None` if a full pass is needed.
+    async fn check_later_writes(
+        &self,
+        dry_run: &DryRun<'_>,
+        recheck: Recheck,
+    ) -> Result<Option<ProposalHold>, Error> {
+        if matches!(recheck, Recheck::ChangedKeys { .. }) {
+            let has_caught_up = self.catch_up(dry_run, recheck).await?;
+            if !has_caught_up {
+                return Ok(None);
+            }
+        }
+        let hold = self.deps.gateway.hold().await.map_err(|refused| match refused {
+            ProposalRefused::NotLeader => self.deps.consensus.not_leader().into(),
+            _ => Error::Busy,
+        })?;
+        match self.round(dry_run, recheck).await? {
+            Round::Passed { .. } => Ok(Some(hold)),
+            Round::NeedsFullPass => Ok(None),
+        }
+    }
+
+    /// Runs rounds until commands can wait for the next one. Returns false if a round does not pass.
+    async fn catch_up(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<bool, Error> {
         let mut took = Duration::ZERO;
         let mut rounds = 0;
-        while rounds < ATTEMPTS_MAX {
-            let began = self.deps.driver.now();
-            let Some(keys) = self.round(dry_run, recheck).await? else { return Ok(false) };
-            took = self.deps.driver.now().saturating_duration_since(began);
-            if took <= SHORT_ROUND || keys <= SMALL_ROUND_KEYS {
+        while rounds < ROUNDS_MAX {
+            let started_at = self.deps.driver.now();
+            let Round::Passed { changed_keys } = self.round(dry_run, recheck).await? else {
+                return Ok(false);
+            };
+            took = self.deps.driver.now().saturating_duration_since(started_at);
+            if took <= SHORT_ROUND || changed_keys <= SMALL_ROUND_KEYS {
                 return Ok(true);
             }
-            // The background work may write faster than the check reads, but it ends.
-            rounds += u32::from(!has_running_work(&*self.deps.state.view())?);
+            // Background work may write faster than the check reads, but it ends. So those rounds do not count.
+            if !has_background_work(&*self.deps.state.view())? {
+                rounds += 1;
+            }
         }
         if took > LONGEST_LAST_ROUND {
             return Err(Error::CheckUnfinished("commands write faster than it reads"));
@@ -276,27 +354,31 @@ impl<'a> FullCheck<'a> {
         Ok(true)
     }
 
-    /// Checks the newest view. Returns the number of changed keys, or `None` if the view has not passed.
-    async fn round(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<Option<usize>, Error> {
-        let Some(changed) = self.changed.lock().next() else { return Ok(None) };
-        let keys = changed.keys.len();
-        let whole = Arc::clone(&changed.whole);
-        let verdict = match recheck {
-            Recheck::ChangedKeys { compares_indexes } => {
-                let data = self.check_changed_keys(dry_run, changed, compares_indexes).await?;
-                Verdict { data, pause: ExpectedPause::default() }
-            }
-            _ => match (self.try_activation(dry_run, whole).await?, recheck) {
-                (Trial::Failed { steps: 1, .. }, _) => return Ok(Some(keys)),
-                (Trial::Succeeded { copy, pause }, Recheck::Everything) => {
-                    self.check_copy(dry_run, &copy, pause).await?.0
-                }
-                _ => return Ok(None),
-            },
+    /// Checks the writes since the previous round, or since the start of the full pass.
+    async fn round(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<Round, Error> {
+        let Some(changed) = self.changed.lock().take_changes() else {
+            return Ok(Round::NeedsFullPass);
         };
-        Ok(verdict.require_pass(&self.task.accepted()).ok().map(|()| keys))
+        let changed_keys = changed.keys.len();
+        let has_passed = if let Recheck::ChangedKeys { compares_indexes } = recheck {
+            let data = self.check_changed_keys(dry_run, changed, compares_indexes).await?;
+            let verdict = Verdict { data, pause: ExpectedPause::default() };
+            verdict.passes(&self.task.accepted())
+        } else {
+            match self.try_activation(dry_run, changed.whole).await? {
+                // The real activation fails as quickly, and changes no data.
+                Trial::Failed { steps: 1, .. } => true,
+                Trial::Succeeded { copy, pause } if recheck == Recheck::Everything => {
+                    let pass = self.check_copy(dry_run, &copy, pause).await?;
+                    pass.verdict.passes(&self.task.accepted())
+                }
+                _ => false,
+            }
+        };
+        Ok(if has_passed { Round::Passed { changed_keys } } else { Round::NeedsFullPass })
     }
 
+    /// Decodes and compares the changed keys. Returns `None` if the module has no function for the check.
     async fn check_changed_keys(
         &self,
         dry_run: &DryRun<'_>,
@@ -305,27 +387,26 @@ impl<'a> FullCheck<'a> {
     ) -> Result<Option<DataCheckReport>, Error> {
         self.task.begin_stage(CheckStage::CatchingUp, None);
         let changed = Arc::new(changed);
+        // In data that it has not prepared yet, a module does not compare the indexes with the rows.
         let check = DataCheck { is_unprepared: !compares_indexes, ..DataCheck::default() };
         let Some(mut report) = dry_run.check_data(changed.clone(), check).await? else {
             return Ok(None);
         };
-        dry_run.compare_data(
-            &ScratchState::new(changed.whole.clone()),
-            Some(&*changed),
-            &mut report,
-        )?;
-        self.ensure_wanted(0)?;
+        let copy = ScratchState::new(changed.whole.clone());
+        dry_run.compare_data(&copy, Some(&*changed), &mut report)?;
+        self.require_wanted(0)?;
         Ok(Some(report))
     }
 }
 
-fn has_running_work(state: &dyn StateView) -> Result<bool, Error> {
+/// Returns true if the active module has background work that is not stuck.
+fn has_background_work(state: &dyn StateView) -> Result<bool, Error> {
     Ok(background::timers(state)?.iter().any(|timer| !timer.has_failed))
 }
 
 #[derive(Default)]
-struct EntryCount {
-    entries: u64,
-    /// The entries of indexes and sets have no value.
-    values: u64,
+struct KeyCount {
+    all: u64,
+    /// Leaves out the entries of indexes and sets, whose value is empty.
+    with_value: u64,
 }

@@ -1,7 +1,7 @@
-//! A view that a long check replaces with newer ones.
+//! A view of the state that can be switched to a newer one while a long check reads through it.
 //!
-//! The database cannot use a freed page again while an older view exists. So one view for minutes of reading would let
-//! the file grow by all that commands write meanwhile.
+//! The database cannot reuse a freed page while an older view exists. If the check held one view for minutes, the file
+//! would grow by everything that commands write in that time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! A writable copy of the state, for dry runs and checks.
+//!
+//! Nothing is really copied. A read looks through up to three layers: the recent writes in memory, earlier writes that
+//! were moved to a temporary file, and the unchanged base.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,13 +14,12 @@ use quorate_storage::disk::Disk;
 use quorate_storage::scratch_file::ScratchFile;
 use quorate_trial::TrialState;
 
-/// Bytes of keys and values from which the writes should move to the disk.
+/// Beyond this many bytes of keys and values, the writes in memory should move to the disk.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
-/// Prefix of the module's keys under which the libraries keep their own records.
+/// Among the module's keys, the SDK keeps its own records under this prefix. All other keys belong to collections.
 const LIBRARY_RECORDS: &[u8] = b"quorate.";
 
-/// Writes stay in memory or in a file, on top of another state. Counts what a module reads and
-/// writes. A clone is the same state.
+/// Also counts what a module reads and writes. Clones share their writes and counters.
 #[derive(Debug, Clone)]
 pub(super) struct ScratchState {
     pub(super) base: Arc<dyn StateView>,
@@ -43,28 +45,41 @@ impl TrialState for ScratchState {
     }
 
     fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
-        let mut all = self.writes.write();
+        let mut stored = self.writes.write();
         let mut bytes = 0;
         for (key, value) in writes {
-            bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
-            if key.strip_prefix(&[MODULE_DATA]).is_some_and(|key| !key.starts_with(LIBRARY_RECORDS))
-            {
+            if is_in_collection(&key) {
                 self.has_changed_collections.store(true, Ordering::Relaxed);
             }
+            bytes += key.len();
             match value {
-                Some(value) => all.recent.put(key, value),
-                None => all.recent.delete(key),
+                Some(value) => {
+                    bytes += value.len();
+                    stored.recent.put(key, value);
+                }
+                None => stored.recent.delete(key),
             }
         }
-        all.recent_bytes += bytes;
+        stored.recent_bytes += bytes;
         self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
+/// Returns true for the key of a row or of an index entry.
+fn is_in_collection(key: &[u8]) -> bool {
+    let module_key = key.strip_prefix(&[MODULE_DATA]);
+    module_key.is_some_and(|module_key| !module_key.starts_with(LIBRARY_RECORDS))
+}
+
 impl ScratchState {
     pub(super) fn new(base: Arc<dyn StateView>) -> Self {
-        let (writes, has_changed_collections, bytes_written, keys_read) = Default::default();
-        Self { base, writes, has_changed_collections, bytes_written, keys_read }
+        Self {
+            base,
+            writes: Arc::default(),
+            has_changed_collections: Arc::default(),
+            bytes_written: Arc::default(),
+            keys_read: Arc::default(),
+        }
     }
 
     /// Returns true if the writes in memory should [move to the disk](ScratchState::move_to_disk).
@@ -72,7 +87,7 @@ impl ScratchState {
         self.writes.read().recent_bytes > MEMORY_BYTES_MAX
     }
 
-    /// Blocks. Only one copy at a time can have a file.
+    /// Moves the writes in memory to the temporary file. Blocks. Only one copy at a time can have such a file.
     pub(super) fn move_to_disk(&self, disk: &Arc<dyn Disk>) -> Result<(), Fault> {
         let mut writes = self.writes.write();
         let file = match writes.file.take() {
@@ -94,21 +109,22 @@ impl ScratchState {
         self.bytes_written.load(Ordering::Relaxed)
     }
 
-    /// Returns the newest write to each of the module's keys, of those in memory. `None` is a deletion.
+    /// Returns the module's keys that have a write in memory, each with its newest value. `None` is a deletion.
     pub(super) fn module_writes(&self) -> Vec<(Vec<u8>, Option<Value>)> {
         let writes = self.writes.read();
         let writes = writes.recent.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
         writes.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
     }
 
-    /// If the file cannot be read, this returns true, and the next read of the key fails.
+    /// Returns true if this copy has written or deleted `key`. Also true if the file cannot be read: the next read of
+    /// the key then reports the error.
     pub(super) fn is_written(&self, key: &[u8]) -> bool {
         let writes = self.writes.read();
         let is_in_file = |file: &ScratchFile| !matches!(file.written(key), Ok(None));
         writes.recent.get(key).is_some() || writes.file.as_ref().is_some_and(is_in_file)
     }
 
-    /// Returns the state under the writes in memory.
+    /// Returns the layers below the writes in memory.
     fn below<'a>(&'a self, writes: &'a ScratchWrites) -> &'a dyn StateView {
         match &writes.file {
             Some(file) => file,

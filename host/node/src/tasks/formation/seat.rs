@@ -1,4 +1,6 @@
-//! Asks the peers for the seat of this node, which has no data.
+//! A node without data looks for an existing cluster among its peers, and asks the leader for its seat.
+//!
+//! `tasks/members/seats.rs` explains seats, and has the leader's side.
 
 use std::sync::Arc;
 
@@ -16,8 +18,8 @@ pub(super) enum Search {
     Admitted,
     /// A cluster exists, and the node waits for this reason.
     Waiting(String),
-    /// No answering peer belongs to a cluster. Has an error for each other peer.
-    NoCluster(Vec<String>),
+    /// None of the peers that answered belongs to a cluster. `errors` has one for each peer that did not answer.
+    NoCluster { errors: Vec<String> },
 }
 
 pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
@@ -25,19 +27,25 @@ pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
     let incarnation = local_node.name().incarnation;
     let member = Member { incarnation, ..settings.member.clone() };
     let request = SeatRequest { seat, member, cluster_name: settings.cluster_name.clone() };
-    let peers = settings.peers.iter().filter(|(peer, _)| **peer != seat);
-    let mut addresses: Vec<String> = peers.map(|(_, address)| address.clone()).collect();
-    let (mut waiting, mut errors, mut next) = (None, Vec::new(), 0);
-    while let Some(address) = addresses.get(next).cloned() {
-        next += 1;
+    let other_peers = settings.peers.iter().filter(|(peer, _)| **peer != seat);
+    // The list grows if a peer names a leader that is not in the configuration.
+    let mut addresses: Vec<String> = other_peers.map(|(_, address)| address.clone()).collect();
+    let mut asked = 0;
+    let mut reason_to_wait = None;
+    let mut errors = Vec::new();
+    while let Some(address) = addresses.get(asked).cloned() {
+        asked += 1;
         match ask_for_seat(local_node, &**transport, &address, &request).await {
             Ok(SeatAnswer::Seated { cluster, node: id }) => {
                 return accept(node, Identity { cluster, node: id, incarnation }).await;
             }
             Ok(SeatAnswer::Refused { reason }) => return Search::Waiting(reason),
-            Ok(SeatAnswer::NoLeader { reason }) => waiting = Some(reason),
+            Ok(SeatAnswer::NoLeader { reason }) => reason_to_wait = Some(reason),
             Ok(SeatAnswer::NotLeader { leader }) => {
-                waiting.get_or_insert_with(|| format!("the leader does not answer at {leader}"));
+                // This reason counts only if the leader gives no answer of its own.
+                if reason_to_wait.is_none() {
+                    reason_to_wait = Some(format!("the leader does not answer at {leader}"));
+                }
                 if !addresses.contains(&leader) {
                     addresses.push(leader);
                 }
@@ -46,12 +54,16 @@ pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
             Err(error) => errors.push(error),
         }
     }
-    waiting.map_or(Search::NoCluster(errors), Search::Waiting)
+    match reason_to_wait {
+        Some(reason) => Search::Waiting(reason),
+        None => Search::NoCluster { errors },
+    }
 }
 
+/// Saves the identity that the leader has given to this node, for its next start.
 async fn accept(node: &NodeContext, identity: Identity) -> Search {
     if identity.node == node.id() {
-        // The node joins when the leader calls it, as a founder does.
+        // The node already runs with this id. It joins when the leader calls it, as a founder does.
         return Search::Waiting("the node is a member, and waits for its leader".to_owned());
     }
     let disk = Arc::clone(&node.disk);

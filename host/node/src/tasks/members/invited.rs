@@ -27,9 +27,10 @@ impl Members {
         let plan = query::membership_plan(&*self.node.state.view());
         let plan =
             plan.map_err(|fault| fault.to_string())?.ok_or("the cluster is not ready yet")?;
-        let planned = plan.members.get(&request.node);
-        let planned =
-            planned.filter(|it| it.join_key != SEAT_KEY && request.is_proven(&it.join_key));
+        let planned = plan.members.get(&request.node).filter(|planned| {
+            // The key of a seat is not secret, so it must never count as a token.
+            planned.join_key != SEAT_KEY && request.is_proven(&planned.join_key)
+        });
         let Some(planned) = planned else {
             return refuse("the cluster does not know this token, or it has expired");
         };

@@ -7,6 +7,7 @@ use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::membership::{MembershipChange, Voters};
 use quorate_raft::types::{Member, NodeId};
 
+use super::NOBODY;
 use super::seats::SEAT_KEY;
 
 /// A voter that lacks more entries than this is far behind.
@@ -76,7 +77,7 @@ impl Seen<'_> {
             && self.caught_up.contains(&node)
     }
 
-    /// Returns the node that can take the place of `node` now, if there is one. Others with the same
+    /// Returns the node that can replace `node` now, if there is one. Others with the same
     /// task may have died since they joined.
     fn successor(&self, node: NodeId) -> Option<NodeId> {
         let mut planned = self.successors(node);
@@ -99,7 +100,8 @@ impl Seen<'_> {
         !self.plan.members.contains_key(&node) || self.successor(node).is_some()
     }
 
-    /// Returns true for a silent learner whose former self has returned to their seat. No process will ask for its id.
+    /// Returns true for a silent learner in a seat, if the node that it should replace is back. The seat has its old
+    /// data directory again, so no process will ever use the id of the learner.
     fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
         planned.join_key == SEAT_KEY
             && self.silent.contains(&node)
@@ -159,9 +161,10 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     }
     let is_removed = |node: &&NodeId| !plan.members.contains_key(*node) && !current.contains(*node);
     let removed: BTreeSet<NodeId> = members.keys().filter(is_removed).copied().collect();
-    let remove = MembershipChange::RemoveLearners(removed);
-    (remove != MembershipChange::RemoveLearners(BTreeSet::new()))
-        .then_some(Step::ChangeMembership(remove))
+    if removed.is_empty() {
+        return None;
+    }
+    Some(Step::ChangeMembership(MembershipChange::RemoveLearners(removed)))
 }
 
 /// Returns the plan without finished or abandoned replacements and expired invitations, or `None` if it has none.
@@ -175,9 +178,9 @@ fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
     let left: BTreeSet<NodeId> = next.members.keys().copied().collect();
     for planned in next.members.values_mut() {
         // A node that replaces a failed replacement takes over its task.
-        while planned.replaces != 0 && !left.contains(&planned.replaces) {
+        while planned.replaces != NOBODY && !left.contains(&planned.replaces) {
             let gone = seen.plan.members.get(&planned.replaces);
-            planned.replaces = gone.map_or(0, |gone| gone.replaces);
+            planned.replaces = gone.map_or(NOBODY, |gone| gone.replaces);
         }
     }
     if next == *seen.plan {

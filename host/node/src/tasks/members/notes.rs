@@ -1,60 +1,87 @@
-//! Explains to operators why members are not as planned yet.
+//! Tells operators why a member is not as the membership plan wants it yet.
+//!
+//! Current CLIs decide by the [`MemberState`]. CLIs of 0.1.3 decide by the first word of the note. So exactly the notes
+//! of `SeatOpen` and `TakingSeat` must begin with "seat ", and exactly that of `Spare` with "spare".
 
-use quorate_admin_api::rfc3339;
+use quorate_admin_api::{MemberState, rfc3339};
 use quorate_core::records::PlannedMember;
 use quorate_raft::seat::seat_of;
 use quorate_raft::types::NodeId;
 
+use super::NOBODY;
 use super::next_step::Seen;
 use super::seats::SEAT_KEY;
 
+/// A change of a member that is under way.
+pub(crate) struct Note {
+    pub(crate) state: MemberState,
+    /// Describes the change for people.
+    pub(crate) text: String,
+}
+
+impl Note {
+    fn new(state: MemberState, text: impl Into<String>) -> Self {
+        Self { state, text: text.into() }
+    }
+}
+
 impl Seen<'_> {
-    /// Returns the state of a planned change, or `None` if the node is as planned.
-    pub(crate) fn note(&self, node: NodeId) -> Option<String> {
+    /// Returns `None` if the node is as planned.
+    pub(crate) fn note(&self, node: NodeId) -> Option<Note> {
         let Some(planned) = self.plan.members.get(&node) else {
-            return Some("leaves".to_owned());
+            return Some(Note::new(MemberState::Leaving, "leaves"));
         };
-        let seat = (planned.join_key == SEAT_KEY).then(|| seat_of(node));
         if !self.members.contains_key(&node) {
-            let until = rfc3339(planned.join_until_us);
-            if let Some(seat) = seat {
-                return Some(format!("seat {seat}: open for node {node} until {until}"));
-            }
-            return Some(format!("invited, can join until {until}"));
+            return Some(note_before_joining(node, planned));
         }
         if let Some(successor) = self.successors(node).last() {
-            return Some(format!("leaves when node {successor} can vote"));
+            let text = format!("leaves when node {successor} can vote");
+            return Some(Note::new(MemberState::Leaving, text));
         }
         if self.voters.contains(node) {
             return None;
         }
-        Some(match seat {
-            Some(seat) if planned.replaces != 0 => self.note_on_seat(seat, node, planned.replaces),
-            _ => self.note_on_learner(node, planned),
-        })
+        if planned.join_key == SEAT_KEY && planned.replaces != NOBODY {
+            return Some(self.note_on_taking_seat(node, planned.replaces));
+        }
+        Some(self.note_on_learner(node, planned))
     }
 
-    fn note_on_seat(&self, seat: u64, node: NodeId, former: NodeId) -> String {
-        let state = if !self.answering.contains(&node) {
+    fn note_on_taking_seat(&self, node: NodeId, former: NodeId) -> Note {
+        let progress = if !self.answering.contains(&node) {
             "but does not answer"
         } else if !self.caught_up.contains(&node) {
             "and is copying the data"
         } else {
             "and gets its vote when a majority answers"
         };
-        format!("seat {seat}: node {node} replaces node {former}, {state}")
+        let seat = seat_of(node);
+        let text = format!("seat {seat}: node {node} replaces node {former}, {progress}");
+        Note::new(MemberState::TakingSeat, text)
     }
 
-    fn note_on_learner(&self, node: NodeId, planned: &PlannedMember) -> String {
-        let behind = self.behind.get(&node).copied().unwrap_or(u64::MAX);
+    fn note_on_learner(&self, node: NodeId, planned: &PlannedMember) -> Note {
         if !self.answering.contains(&node) {
-            "joins, but does not answer".to_owned()
+            Note::new(MemberState::Joining, "joins, but does not answer")
         } else if !self.caught_up.contains(&node) {
-            format!("copies the data, {behind} entries behind")
+            let behind = self.behind.get(&node).copied().unwrap_or(u64::MAX);
+            Note::new(MemberState::Joining, format!("copies the data, {behind} entries behind"))
         } else if self.voters.contains(planned.replaces) {
-            format!("replaces node {} when a majority answers", planned.replaces)
+            let text = format!("replaces node {} when a majority answers", planned.replaces);
+            Note::new(MemberState::Joining, text)
         } else {
-            "spare: votes when another node joins or leaves".to_owned()
+            Note::new(MemberState::Spare, "spare: votes when another node joins or leaves")
         }
+    }
+}
+
+/// Describes an id that is in the plan, but with which no node has joined yet.
+fn note_before_joining(node: NodeId, planned: &PlannedMember) -> Note {
+    let until = rfc3339(planned.join_until_us);
+    if planned.join_key == SEAT_KEY {
+        let seat = seat_of(node);
+        Note::new(MemberState::SeatOpen, format!("seat {seat}: open for node {node} until {until}"))
+    } else {
+        Note::new(MemberState::Invited, format!("invited, can join until {until}"))
     }
 }

@@ -1,14 +1,21 @@
-//! Admits a node with an empty data directory to its seat, as a learner with a new id.
+//! The leader's side of seats: admits a node with an empty data directory to its seat.
 //!
-//! The leader first reserves the id in the plan, and then adds the data directory to the membership. If it fails
-//! between the two steps, the next leader finds the reservation. The vote moves as in any other replacement.
+//! A *seat* is a stable position in the cluster, such as "pod 2". Raft must not see a node that has lost its disk as
+//! the same node, so each new data directory gets a new id: seat 2 has the ids 2, 1002, 2002 and so on.
+//!
+//! A seat goes through these states:
+//!
+//! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it.
+//! - *Open*: the plan has reserved an id, and the node that asks gets it. It joins as a learner.
+//! - *Occupied*: a member has the seat. If a different data directory asks, and the member has been silent for long
+//!   enough, the leader opens the seat by itself. The new node then replaces the old one, and takes over its vote.
+//!
+//! The leader first reserves the id in the plan, and then adds the node to Raft's membership. If it fails between the
+//! two steps, the next leader finds the reservation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_admin_api::Health;
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_core::{levels, query};
 use quorate_raft::membership::{Membership, MembershipChange};
@@ -16,67 +23,39 @@ use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{NodeName, SeatAnswer, SeatRequest};
 use quorate_raft::seat::{next_id, seat_of};
 use quorate_raft::types::{Member, NodeId};
-use quorate_runtime::drive::Instant;
 
-use super::{INVITATION_TIME, Members};
-use crate::context::NodeContext;
-use crate::health::{self, NO_MAJORITY};
+use super::{Members, NOBODY};
+use crate::health::{self, Problem, Verdict};
 use crate::tasks::level_upgrade::LevelUpgrader;
 
-/// The key of a planned member that needs no token. Its certificate proves the seat.
+/// The `join_key` of a planned member in a seat. It needs no token, because its certificate proves the seat.
 pub(super) const SEAT_KEY: [u8; 32] = [0xff; 32];
 
-/// A waiting node asks for its seat again within this time.
-const ASKS_AGAIN: Duration = Duration::from_secs(10);
+/// A node that waits for its seat asks again within this time.
+const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 const CHANGING: &str = "the members of the cluster are being changed";
-
-/// The time since which this leader has called each member, by term and id. A member that has never answered
-/// is silent only since then. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Watched(Arc<Mutex<BTreeMap<(u64, NodeId), Instant>>>);
-
-impl Watched {
-    pub(super) fn update(&self, node: &NodeContext) {
-        let (leadership, now) = (node.consensus.leadership(), node.driver.now());
-        let members = node.consensus.members().into_keys().filter(|_| leadership.is_leader);
-        let keys = members.map(|member| (leadership.term, member));
-        let mut since = self.0.lock();
-        *since = keys.map(|key| (key, since.get(&key).copied().unwrap_or(now))).collect();
-    }
-
-    /// Returns the members that have not answered this leader for so long that they can lose their seat.
-    pub(super) fn silent(&self, node: &NodeContext) -> BTreeSet<NodeId> {
-        let (silence, now) = (node.settings.tuning.seat_silence, node.driver.now());
-        let (term, answering) =
-            (node.consensus.leadership().term, node.consensus.answering(silence));
-        let since = self.0.lock();
-        let watched_long = since.iter().filter_map(|((in_term, member), at)| {
-            (*in_term == term && now.saturating_duration_since(*at) >= silence).then_some(*member)
-        });
-        watched_long.filter(|member| *member != node.id() && !answering.contains(member)).collect()
-    }
-}
 
 impl Members {
     /// Answers a node that wants to take its seat. If the answer gets lost, the node can ask again.
     pub(crate) async fn seat(&self, request: SeatRequest) -> SeatAnswer {
-        let cluster = self.node.local_node.cluster();
-        if cluster == [0; 16] {
+        if !self.node.has_cluster() {
             return SeatAnswer::NoCluster;
         }
-        let Health { leader, problem, .. } = health::verdict(&self.node);
+        let Verdict { leader, problem, .. } = health::verdict(&self.node);
         if leader == Some(self.node.id()) {
             return match self.admit(request).await {
-                Ok(node) => SeatAnswer::Seated { cluster, node },
+                Ok(node) => SeatAnswer::Seated { cluster: self.node.local_node.cluster(), node },
                 Err(reason) => SeatAnswer::Refused { reason },
             };
         }
-        if let Some(leader) = leader.and_then(|it| self.node.consensus.members().remove(&it)) {
-            return SeatAnswer::NotLeader { leader: leader.raft };
+        if let Some(leader) = leader
+            && let Some(member) = self.node.consensus.members().remove(&leader)
+        {
+            return SeatAnswer::NotLeader { leader: member.raft };
         }
         let reason = match problem {
-            Some(problem) if problem.starts_with(NO_MAJORITY) => format!(
+            Some(problem @ Problem::NoMajority(_)) => format!(
                 "{problem}. Start the nodes that have their data. If most have lost it for good, run \
                  `quorate repair quorum` on a node that is left"
             ),
@@ -87,47 +66,50 @@ impl Members {
 
     /// Returns the seats in which a node waits for `quorate cluster seat open`.
     pub fn closed_seats(&self) -> Vec<u64> {
-        let (now, asked) = (self.node.driver.now(), self.node.health_signs.closed_seats.lock());
-        let recent =
-            asked.iter().filter(|(_, at)| now.saturating_duration_since(**at) < ASKS_AGAIN);
-        recent.map(|(seat, _)| *seat).collect()
+        let now = self.node.driver.now();
+        let last_requests = self.node.health_signs.closed_seats.lock();
+        last_requests
+            .iter()
+            .filter(|(_, asked_at)| {
+                now.saturating_duration_since(**asked_at) < REQUEST_INTERVAL_MAX
+            })
+            .map(|(seat, _)| *seat)
+            .collect()
     }
 
-    /// Returns the id of the data directory, or the reason why its node must ask again later.
+    /// Returns the id for the node that asks, or the reason why it must ask again later.
     async fn admit(&self, request: SeatRequest) -> Result<NodeId, String> {
         let SeatRequest { seat, member, cluster_name } = request;
-        let NodeContext { consensus, settings, state, local_node, .. } = &self.node;
+        let settings = &self.node.settings;
+        let consensus = &self.node.consensus;
         if cluster_name != settings.cluster_name {
             return Err(format!("cluster.name is {:?} on the leader", settings.cluster_name));
         }
         consensus.read_index().await.map_err(|error| error.to_string())?;
-        let silent = self.watched.silent(&self.node);
-        if self.check_seat_level().is_err() {
-            // Founders that were lost at once have never told their levels. All nodes in seats support them.
-            let upgrader =
-                LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
-            let is_lost = |node| settings.seat.is_some() && silent.contains(&node);
-            upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
-            self.check_seat_level()?;
-        }
-        let plan = query::membership_plan(&*state.view()).map_err(|fault| fault.to_string())?;
-        let plan = plan.filter(|plan| plan.cluster == local_node.cluster()).ok_or(CHANGING)?;
+        let silent = self.silence.silent_members(&self.node);
+        self.ensure_seat_level(&silent).await?;
+        let plan = self.plan_of_this_cluster()?;
         let membership = consensus.membership();
         // A new leader might not know a membership that is not committed.
         if !membership.is_committed || membership.voters.is_joint() {
             return Err(CHANGING.to_owned());
         }
+
         let occupants = occupants(&plan, &membership.members, seat);
-        let same = |node: &&NodeId| self.is_same_directory(&membership, **node, &member);
-        if let Some(node) = occupants.last().filter(same) {
-            return Ok(*node);
+        // The node was admitted before, and the answer got lost.
+        if let Some(&newest) = occupants.last()
+            && self.is_same_directory(&membership, newest, &member)
+        {
+            return Ok(newest);
         }
-        if let Some(node) = occupants.iter().find(|it| !silent.contains(it)) {
+        if let Some(node) = occupants.iter().find(|occupant| !silent.contains(occupant)) {
             let seconds = settings.tuning.seat_silence.as_secs();
             return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
         }
-        let is_valid = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
-        let node = match reservation(&plan, &membership.members, seat).filter(is_valid) {
+
+        let has_not_expired = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
+        let reserved = reservation(&plan, &membership.members, seat).filter(has_not_expired);
+        let node = match reserved {
             Some(node) => node,
             None if occupants.is_empty() => {
                 self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
@@ -144,37 +126,73 @@ impl Members {
         Ok(node)
     }
 
-    /// Returns true if `node` is the asking data directory, and has forgotten nothing.
-    fn is_same_directory(&self, membership: &Membership, node: NodeId, asking: &Member) -> bool {
-        let name = NodeName { node, incarnation: asking.incarnation };
-        // A node asks under the first id of its seat. With a later id, it asks only before it has a log.
-        let had_log = node != seat_of(node)
-            && (membership.voters.contains(node)
-                || self.acknowledged.by(name) != DurableLogEnd::default());
-        membership.members[&node].incarnation == asking.incarnation && !had_log
+    /// Raises the cluster to the feature level that seats need, if it is not there yet.
+    ///
+    /// The level usually rises only after all members have said that they support it. A founder that lost its data
+    /// right after the start never says so. But all nodes in seats support the level, so silent ones need not be asked.
+    async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), String> {
+        if self.check_seat_level().is_ok() {
+            return Ok(());
+        }
+        let upgrader = LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
+        let uses_seats = self.node.settings.seat.is_some();
+        let is_lost = |node| uses_seats && silent.contains(&node);
+        upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
+        self.check_seat_level()
     }
 
-    /// Reserves the next id of a seat, in place of its silent nodes.
+    /// Fails in a new cluster that has no plan yet, and in a restored one that still has the plan of its origin.
+    fn plan_of_this_cluster(&self) -> Result<MembershipPlan, String> {
+        let plan = query::membership_plan(&*self.node.state.view());
+        match plan.map_err(|fault| fault.to_string())? {
+            Some(plan) if plan.cluster == self.node.local_node.cluster() => Ok(plan),
+            _ => Err(CHANGING.to_owned()),
+        }
+    }
+
+    /// Returns true if the member `node` has the same data directory as the `asking` node, and that directory has lost
+    /// nothing.
+    fn is_same_directory(&self, membership: &Membership, node: NodeId, asking: &Member) -> bool {
+        if membership.members[&node].incarnation != asking.incarnation {
+            return false;
+        }
+        // A node asks while it runs under the first id of its seat. If that is the member's id, it is a founder.
+        if node == seat_of(node) {
+            return true;
+        }
+        // A member with a later id asks only while it has no log. If it had one before, it has lost it.
+        let name = NodeName { node, incarnation: asking.incarnation };
+        let had_log = membership.voters.contains(node)
+            || self.acknowledged.by(name) != DurableLogEnd::default();
+        !had_log
+    }
+
+    /// Reserves the next id of a seat, as the replacement of the seat's silent nodes.
     async fn plan_replacement(
         &self,
         mut plan: MembershipPlan,
         membership: &Membership,
         seat: u64,
     ) -> Result<NodeId, String> {
-        let (voters, learners): (Vec<_>, Vec<_>) = occupants(&plan, &membership.members, seat)
-            .into_iter()
-            .partition(|node| membership.voters.contains(*node));
-        // A learner has no vote to pass on, so it leaves at once. The new node takes over its task.
-        let task = learners.last().map_or(0, |node| plan.members[node].replaces);
+        let (voters, learners): (Vec<NodeId>, Vec<NodeId>) =
+            occupants(&plan, &membership.members, seat)
+                .into_iter()
+                .partition(|node| membership.voters.contains(*node));
+        let replaces = match (voters.last(), learners.last()) {
+            (Some(voter), _) => *voter,
+            // The new node takes over the replacement that the learner has not finished.
+            (None, Some(learner)) => plan.members[learner].replaces,
+            (None, None) => NOBODY,
+        };
+        // A learner has no vote to pass on, so it leaves at once.
         plan.members.retain(|node, _| !learners.contains(node));
-        let replaces = voters.last().copied().unwrap_or(task);
-        let until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
-        let node = reserve(&mut plan, seat, replaces, until_us);
+        let node = reserve(&mut plan, seat, replaces, self.invitation_expiry_us());
         plan.version += 1;
         let is_changed = self.propose(plan).await.map_err(|error| error.to_string())?;
-        is_changed.then_some(node).ok_or_else(|| CHANGING.to_owned())
+        if is_changed { Ok(node) } else { Err(CHANGING.to_owned()) }
     }
 
+    /// Fails unless the cluster has the feature level that seats need.
     pub(crate) fn check_seat_level(&self) -> Result<(), String> {
         let levels = query::levels(&*self.node.state.view()).map_err(|fault| fault.to_string())?;
         if levels.core >= levels::SEATS {
@@ -194,14 +212,15 @@ pub(crate) fn occupants(
     planned.filter(|node| seat_of(*node) == seat && members.contains_key(node)).collect()
 }
 
-/// Returns the id that waits for the next node of a seat.
+/// Returns the id that the plan has reserved for the next node of a seat, if no node has joined with it yet.
 pub(crate) fn reservation(
     plan: &MembershipPlan,
     members: &BTreeMap<NodeId, Member>,
     seat: u64,
 ) -> Option<NodeId> {
     let (node, planned) = plan.members.iter().rfind(|(node, _)| seat_of(**node) == seat)?;
-    (planned.join_key == SEAT_KEY && !members.contains_key(node)).then_some(*node)
+    let is_reserved = planned.join_key == SEAT_KEY && !members.contains_key(node);
+    if is_reserved { Some(*node) } else { None }
 }
 
 /// Adds the next id of a seat to the plan, and returns it.

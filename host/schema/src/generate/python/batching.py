@@ -1,12 +1,14 @@
-# Sends the calls that wait at the same moment in one request. No call waits for a timer.
+# Batches the calls that wait at the same moment into one HTTP request, for the client for asyncio. No
+# call waits for a timer. `sequences.py` explains the numbers of commands.
 #
-# An attempt is *ready* until a batch takes it, and then *under way* until it has a reply. An ordered
-# command names the nearest earlier one that is still pending, and the cluster runs it only after that
-# one. So it need not wait for a response.
+# A call stays in its queue from its beginning to its outcome. Each of its attempts is *ready* until a
+# batch takes it, and then *in flight* until it has a reply. An ordered command names the nearest
+# earlier command that is still in the queue, and the cluster runs it only after that one. So it can be
+# sent without waiting for the earlier response.
 #
-# A batch is *open* until its calls have their results. If the node is silent for too long, the batch
-# becomes *overdue*: its calls try the next node, but the request goes on. The node may only be slow,
-# and then its answer is the first one. A request ends when no call waits for it.
+# A batch is *open* until each of its calls has a result. If the node is silent for too long, the batch
+# becomes *overdue*: its calls try the next node, but the request keeps running. The node may only be
+# slow, and then its answer is the first to arrive. A request is cancelled when no call waits for it.
 
 from __future__ import annotations
 
@@ -16,296 +18,365 @@ import contextlib
 import itertools as _itertools
 import time
 
-from .async_io import _async_repeat, _AsyncResponse, _of_loop
+from .async_http import _AsyncResponse, _loop_local
+from .async_io import _async_repeat
+from .call import _SLOW_UPLOAD_RATE, _Call, _HttpRequest, _Reply
 from .errors import _NotSentError, _OverdueError
-from .link import _SLOW_UPLOAD_RATE, _Call, _HttpRequest
 from .sequences import (
-    _can_share,
-    _check_refusal,
+    _batch_request,
+    _batch_results,
+    _can_be_batched,
+    _check_batch_refusal,
     _is_numbered,
-    _lost_result,
-    _results_in,
+    _missing_result_error,
     _Sequence,
-    _together,
 )
 from .streams import SILENCE_MAX
 
-#: With this many open requests, further calls wait until one ends, or until they fill another.
+#: With this many open requests, further calls wait until one ends, or until they fill a batch.
 _OPEN_REQUESTS_MAX = 4
-#: Requests overtake each other, so more of them would only cause repeats.
+#: Limit even for full batches of ordered commands. More would overtake each other, and be repeated.
 _ORDERED_REQUESTS_MAX = 8
-_GATHERED_CALLS_MAX = 128
-#: Limit for paths, keys and bodies. A request stays below the limit for a user.
-_GATHERED_BYTES_MAX = 48_000
-#: Further calls wait in the client.
+_BATCH_CALLS_MAX = 128
+#: Limit for the paths, keys and bodies of a batch. The request stays below the limit for a user.
+_BATCH_BYTES_MAX = 48_000
+#: Only this many of the oldest calls are sent. Further calls wait in the client.
 _SENT_CALLS_MAX = 1024
-#: Another attempt may have a different result.
-_PASSING_STATUSES = (401, 409, 429, 502, 503, 504)
+#: After these statuses, another attempt may have a different result.
+_RETRIED_STATUSES = (401, 409, 429, 502, 503, 504)
 
 
-async def _gather(call: _Call) -> bytes:
+async def _batched_exchange(call: _Call) -> bytes:
     """Repeats a command or query until it has an outcome, and returns the JSON of its result."""
     is_ordered = call.is_command and call.link.is_ordered
     name = "commands" if call.is_command else "queries"
-    queue: _CallQueue = _of_loop(call.link, name, lambda: _CallQueue(is_ordered=is_ordered))
+    queue: _CallQueue = _loop_local(call.link, name, lambda: _CallQueue(is_ordered=is_ordered))
     queue.sequence.add(call)
     try:
-        return await _async_repeat(call, queue.send)
+        reply = await _async_repeat(call, queue.send)
+        return reply.body
     finally:
         queue.remove(call)
 
 
-class _Attempt:
+class _CallAttempt:
+    """One attempt at a call. Only its first reply or error counts."""
+
     def __init__(self, call: _Call) -> None:
         self.call = call
-        #: Gets the status and the body of the result.
-        self.reply: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-        #: Is set while the attempt is under way.
+        self.reply: asyncio.Future[_Reply] = asyncio.get_running_loop().create_future()
+        #: Is set while the attempt is in flight.
         self.batch: _Batch | None = None
 
     def fail(self, error: Exception) -> None:
         if not self.reply.done():
             self.reply.set_exception(error)
 
-    def succeed(self, status: int, body: bytes) -> None:
+    def finish(self, reply: _Reply) -> None:
         if not self.reply.done():
-            self.reply.set_result((status, body))
+            self.reply.set_result(reply)
 
 
 class _Batch:
-    """The calls of one request."""
+    """The attempts that share one request. A single call without a number goes to its own path."""
 
-    def __init__(self, queue: _CallQueue, first: _Call, after: int | None) -> None:
+    def __init__(
+        self, queue: _CallQueue, first: _Call, after: int | None, *, is_shared: bool
+    ) -> None:
         self.node = first.link.node
         self.token = first.token
-        #: `None` if no call is numbered. Otherwise the number of the call before the first one.
+        #: The number of the command before the first call, or 0. `None` if no call is numbered.
         self.after = after
-        self.attempts: list[_Attempt] = []
+        self.is_numbered = after is not None
+        self.attempts: list[_CallAttempt] = []
+        #: False for a call that must be sent singly.
+        self._is_shared = is_shared
+        self._size = 0
         self._queue = queue
         self._link = first.link
         #: The numbers of the calls that wait for this request.
         self._unanswered: set[int] = set()
-        self._began = 0.0
+        self._sent_at = 0.0
         self._task: asyncio.Task[None] | None = None
-        self._silence: asyncio.TimerHandle | None = None
+        self._overdue_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """True if the batch has a single call that no other call can join."""
+        return not self._is_shared or self._size > _BATCH_BYTES_MAX
+
+    def can_take(self, call: _Call, size: int, *, is_numbered: bool) -> bool:
+        return (
+            self._is_shared
+            and self._size + size <= _BATCH_BYTES_MAX
+            and len(self.attempts) < _BATCH_CALLS_MAX
+            and self.token == call.token
+            and self.is_numbered == is_numbered
+        )
+
+    def add(self, attempt: _CallAttempt, size: int) -> None:
+        self.attempts.append(attempt)
+        self._size += size
+
+    def can_precede(self, call: _Call) -> bool:
+        """Tells if the next numbered command can be sent while this batch is still in flight."""
+        # Each user has separate sequences, and a different token may belong to a different user.
+        return self.is_numbered and self.node == call.node and self.token == call.token
 
     def start(self, request: _HttpRequest) -> None:
         self._unanswered = {attempt.call.number for attempt in self.attempts}
-        self._began = time.monotonic()
-        self._expect_answer(len(request.body) / _SLOW_UPLOAD_RATE)
-        self._task = asyncio.create_task(self._exchange(request))
+        self._sent_at = time.monotonic()
+        self._restart_overdue_timer(extra_time=len(request.body) / _SLOW_UPLOAD_RATE)
+        self._task = asyncio.create_task(self._run(request))
         self._task.add_done_callback(lambda _: self._close())
 
     def leave(self, call: _Call) -> None:
-        """Ends the request if no other call waits for it."""
+        """Notes that a call no longer waits, and cancels the request if no other call does."""
         if call.number in self._unanswered:
             self._unanswered.remove(call.number)
             if not self._unanswered and self._task is not None:
                 self._task.cancel()
 
     def _close(self) -> None:
-        if self._silence is not None:
-            self._silence.cancel()
+        if self._overdue_timer is not None:
+            self._overdue_timer.cancel()
         self._queue.release(self)
 
-    def _expect_answer(self, extra_time: float = 0.0) -> None:
-        """Starts the time after which this batch is overdue."""
-        # Without another address, a repeat helps only behind a balancer.
+    def _restart_overdue_timer(self, *, extra_time: float = 0.0) -> None:
+        # With a single URL, a repeat helps only behind a load balancer. So each repeat waits longer.
         silences = 0 if len(self._link.urls) > 1 else self.attempts[0].call.silences
         seconds = self._link.patience(silences) + extra_time
-        if self._silence is not None:
-            self._silence.cancel()
-        self._silence = asyncio.get_running_loop().call_later(seconds, self._become_overdue)
+        if self._overdue_timer is not None:
+            self._overdue_timer.cancel()
+        self._overdue_timer = asyncio.get_running_loop().call_later(seconds, self._become_overdue)
 
     def _become_overdue(self) -> None:
         for attempt in self.attempts:
             attempt.fail(_OverdueError("it is silent"))
         self._close()
 
-    def _deliver(self, attempt: _Attempt, status: int, body: bytes) -> None:
+    def _deliver(self, attempt: _CallAttempt, reply: _Reply) -> None:
         if attempt.call.number not in self._unanswered:
             return
         self._unanswered.remove(attempt.call.number)
-        if status == 200:
-            self._link.answered_after(time.monotonic() - self._began)
+        if reply.status == 200:
+            self._link.answered_after(time.monotonic() - self._sent_at)
         if not attempt.reply.done():
-            attempt.succeed(status, body)
-        elif status not in _PASSING_STATUSES:
-            self._queue.take_outcome(attempt.call, status, body)
+            attempt.finish(reply)
+        elif reply.status not in _RETRIED_STATUSES:
+            # The batch was overdue, but this reply is final, so it still ends the call.
+            self._queue.take_late_outcome(attempt.call, reply)
 
-    async def _exchange(self, request: _HttpRequest) -> None:
-        is_gathered = request.path.partition("?")[0] == "/v1/calls"
+    async def _run(self, request: _HttpRequest) -> None:
         try:
-            async with asyncio.timeout(SILENCE_MAX):
-                with contextlib.closing(await _AsyncResponse.to(request)) as response:
-                    if is_gathered and response.status == 200:
-                        return await self._read_results(request, response)
-                    # The node has answered, and a long body takes its time.
-                    self._expect_answer(SILENCE_MAX)
-                    body = await response.body()
-            if is_gathered:
-                _check_refusal(request, response.status, len(self.attempts))
-            for attempt in self.attempts:
-                attempt.call.retry_after = response.headers.get("retry-after")
-                self._deliver(attempt, response.status, body)
+            await self._exchange(request)
         except Exception as error:  # noqa: BLE001 - each caller gets it
             for attempt in self.attempts:
                 attempt.fail(error)
 
+    async def _exchange(self, request: _HttpRequest) -> None:
+        async with asyncio.timeout(SILENCE_MAX):
+            with contextlib.closing(await _AsyncResponse.send(request)) as response:
+                if request.is_batch and response.status == 200:
+                    await self._read_results(request, response)
+                    return
+                # The node has answered, and a long body takes its time.
+                self._restart_overdue_timer(extra_time=SILENCE_MAX)
+                reply = _Reply(response.status, await response.body())
+
+        # This is the reply to a single call, or the refusal of a whole batch.
+        if request.is_batch:
+            _check_batch_refusal(request, reply.status, call_count=len(self.attempts))
+        for attempt in self.attempts:
+            attempt.call.retry_after = response.headers.get("retry-after")
+            self._deliver(attempt, reply)
+
     async def _read_results(self, request: _HttpRequest, response: _AsyncResponse) -> None:
-        rest = b""
+        """Delivers each line of the response as soon as it arrives."""
+        partial_line = b""
         while chunk := await response.chunk():
-            *lines, rest = (rest + chunk).split(b"\n")
-            for position, status, body in _results_in(lines):
-                self._deliver(self.attempts[position], status, body)
+            lines = (partial_line + chunk).split(b"\n")
+            partial_line = lines.pop()
+            for result in _batch_results(lines):
+                self._deliver(self.attempts[result.position], result.reply)
             if self._unanswered:
-                self._expect_answer()
+                self._restart_overdue_timer()
         if self._unanswered:
             is_of_node = response.headers.get("content-type") == "application/x-ndjson"
-            raise _lost_result(request, is_of_node=is_of_node)
+            raise _missing_result_error(request, is_of_node=is_of_node)
 
 
 class _CallQueue:
-    """The commands of a client, or its queries."""
+    """The commands of a client, or its queries. All tables here are keyed by the calls' numbers."""
 
     def __init__(self, *, is_ordered: bool) -> None:
         self.sequence = _Sequence()
         self._is_ordered = is_ordered
-        #: By the numbers of their calls.
-        self._attempts: dict[int, _Attempt] = {}
-        #: All batches that have carried a call, by its number.
+        #: The current attempt of each call. A call has none during a backoff.
+        self._attempts: dict[int, _CallAttempt] = {}
+        #: All batches that have carried each call.
         self._batches: dict[int, list[_Batch]] = {}
-        #: The outcomes that overdue batches have brought between two attempts.
-        self._outcomes: dict[int, tuple[int, bytes]] = {}
-        self._open: set[_Batch] = set()
-        self._is_scheduled = False
-        #: One timer for all attempts is much cheaper than one for each.
-        self._timer: tuple[float, asyncio.TimerHandle] | None = None
+        #: The outcomes that overdue batches have brought.
+        self._late_outcomes: dict[int, _Reply] = {}
+        self._open_batches: set[_Batch] = set()
+        self._is_flush_scheduled = False
+        #: Fires at the earliest deadline. One timer for all calls is much cheaper than one for each.
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_deadline = 0.0
 
-    async def send(self, call: _Call) -> tuple[int, bytes]:
-        """Sends a call once, and returns the status and the body of its result."""
-        if call.number in self._outcomes:
-            return self._outcomes[call.number]
-        attempt = self._attempts[call.number] = _Attempt(call)
-        self._expire_at(call.deadline)
-        self._schedule()
+    async def send(self, call: _Call) -> _Reply:
+        """Makes one attempt at a call."""
+        if call.number in self._late_outcomes:
+            return self._late_outcomes[call.number]
+        attempt = _CallAttempt(call)
+        self._attempts[call.number] = attempt
+        self._watch_deadline(call.deadline)
+        self._schedule_flush()
         try:
             return await attempt.reply
         finally:
             del self._attempts[call.number]
 
     def remove(self, call: _Call) -> None:
+        """Forgets a call that has ended."""
         self.sequence.remove(call)
-        self._outcomes.pop(call.number, None)
+        self._late_outcomes.pop(call.number, None)
         for batch in self._batches.pop(call.number, ()):
             batch.leave(call)
         if self.sequence.pending:
-            self._schedule()
-        elif self._timer is not None:
-            self._timer[1].cancel()
-            self._timer = None
+            self._schedule_flush()
+        else:
+            self._cancel_timer()
 
-    def take_outcome(self, call: _Call, status: int, body: bytes) -> None:
-        """Ends a call with the result of an overdue batch."""
-        self._outcomes[call.number] = status, body
+    def take_late_outcome(self, call: _Call, reply: _Reply) -> None:
+        """Ends a call with the reply of an overdue batch: at once, or after the call's backoff."""
+        self._late_outcomes[call.number] = reply
         if call.number in self._attempts:
-            self._attempts[call.number].succeed(status, body)
+            self._attempts[call.number].finish(reply)
 
     def release(self, batch: _Batch) -> None:
         """Notes that a batch is no longer open."""
-        self._open.discard(batch)
+        self._open_batches.discard(batch)
         if self._attempts:
-            self._schedule()
+            self._schedule_flush()
 
-    def _expire_at(self, at: float) -> None:
-        if self._timer is None or at < self._timer[0]:
-            if self._timer is not None:
-                self._timer[1].cancel()
-            self._timer = (
-                at,
-                asyncio.get_running_loop().call_later(at - time.monotonic(), self._expire),
-            )
+    def _watch_deadline(self, deadline: float) -> None:
+        """Makes sure that the timer fires at `deadline` or earlier."""
+        if self._timer is not None and self._timer_deadline <= deadline:
+            return
+        self._cancel_timer()
+        delay = deadline - time.monotonic()
+        self._timer = asyncio.get_running_loop().call_later(delay, self._fail_expired_attempts)
+        self._timer_deadline = deadline
 
-    def _expire(self) -> None:
-        self._timer, now = None, time.monotonic()
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _fail_expired_attempts(self) -> None:
+        self._timer = None
+        now = time.monotonic()
         for attempt in self._attempts.values():
             if attempt.call.deadline > now:
-                self._expire_at(attempt.call.deadline)
+                self._watch_deadline(attempt.call.deadline)
             elif attempt.batch is None:
                 attempt.fail(_NotSentError("earlier calls have not ended"))
             else:
                 attempt.fail(_builtins.TimeoutError())
 
-    def _schedule(self) -> None:
-        if not self._is_scheduled:
-            self._is_scheduled = True
+    def _schedule_flush(self) -> None:
+        """Flushes after the tasks that are ready now, so that their calls share a request."""
+        if not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
             asyncio.get_running_loop().call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Puts the calls that are ready into requests, and sends these."""
-        self._is_scheduled = False
+        """Packs the ready attempts into batches, and sends these.
+
+        If the last batch could take more calls and too many are open, it is dropped. Its attempts
+        stay ready, and the next flush packs them again.
+        """
+        self._is_flush_scheduled = False
+        # The batch to which calls are being added.
         filling: _Batch | None = None
-        # The last call that is under way.
-        before, before_number = None, 0
-        size, gathers = 0, None
+        # The nearest earlier call that is in a batch.
+        earlier_batch: _Batch | None = None
+        earlier_number = 0
+        # All calls of a flush go to the same node, so this is looked up only once.
+        takes_batches: bool | None = None
+
         for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
-            if self._is_ordered and len(self._open) >= _ORDERED_REQUESTS_MAX:
+            if self._is_ordered and len(self._open_batches) >= _ORDERED_REQUESTS_MAX:
                 return
             attempt = self._attempts.get(number)
             if attempt is not None and attempt.batch is not None:
+                # The ordered commands of a batch follow each other without a gap, so it ends here.
                 if self._is_ordered and filling is not None:
                     self._start(filling)
                     filling = None
-                before, before_number = attempt.batch, number
+                earlier_batch = attempt.batch
+                earlier_number = number
                 continue
             if attempt is None or attempt.reply.done():
+                # The call is between two attempts. No later command may overtake it.
                 if self._is_ordered:
                     break
                 continue
+
             call.node = call.link.node
-            gathers = call.link.gathers(call.url) if gathers is None else gathers
-            is_numbered = _is_numbered(call, gathers)
-            if self._is_ordered and before and not (is_numbered and _may_follow(before, call)):
-                break
-            is_shared = is_numbered or (gathers and _can_share(call))
-            own_size = len(call.path) + len(call.key) + len(call.body)
-            size += own_size
-            if (
-                filling is None
-                or not is_shared
-                or size > _GATHERED_BYTES_MAX
-                or len(filling.attempts) == _GATHERED_CALLS_MAX
-                or (filling.token, filling.after is not None) != (call.token, is_numbered)
-            ):
-                if filling is not None:
-                    self._start(filling)
-                filling = _Batch(self, call, before_number if is_numbered else None)
-                size = own_size if is_shared else _GATHERED_BYTES_MAX + 1
-            filling.attempts.append(attempt)
-            before, before_number = filling, number
-        if filling and (len(self._open) < _OPEN_REQUESTS_MAX or size > _GATHERED_BYTES_MAX):
+            if takes_batches is None:
+                takes_batches = call.link.takes_batches(call.url)
+            is_numbered = _is_numbered(call, node_takes_batches=takes_batches)
+            if self._is_ordered and earlier_batch is not None:
+                may_follow = is_numbered and earlier_batch.can_precede(call)
+                if not may_follow:
+                    break
+            after = earlier_number if is_numbered else None
+            is_shared = is_numbered or (takes_batches and _can_be_batched(call))
+            filling = self._pack(filling, attempt, after, is_shared=is_shared)
+            earlier_batch = filling
+            earlier_number = number
+
+        has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
+        if filling is not None and (has_room or filling.is_full):
             self._start(filling)
+
+    def _pack(
+        self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, is_shared: bool
+    ) -> _Batch:
+        """Adds an attempt to `filling`, or else sends that batch and begins a new one."""
+        call = attempt.call
+        size = len(call.path) + len(call.key) + len(call.body)
+        if filling is not None:
+            if is_shared and filling.can_take(call, size, is_numbered=after is not None):
+                filling.add(attempt, size)
+                return filling
+            self._start(filling)
+        batch = _Batch(self, call, after, is_shared=is_shared)
+        batch.add(attempt, size)
+        return batch
 
     def _start(self, batch: _Batch) -> None:
         for attempt in batch.attempts:
             attempt.batch = batch
-        calls = [attempt.call for attempt in batch.attempts]
         try:
-            if batch.after is not None:
-                request = _together(calls, self.sequence, batch.after if self._is_ordered else None)
-            else:
-                request = _together(calls, None, None) if len(calls) > 1 else calls[0].alone()
+            request = self._request_for(batch)
         except ValueError as error:
+            # A header has a character that HTTP does not allow.
             for attempt in batch.attempts:
                 attempt.fail(error)
             return
-        for call in calls:
-            self._batches.setdefault(call.number, []).append(batch)
-        self._open.add(batch)
+        for attempt in batch.attempts:
+            self._batches.setdefault(attempt.call.number, []).append(batch)
+        self._open_batches.add(batch)
         batch.start(request)
 
-
-def _may_follow(batch: _Batch, call: _Call) -> bool:
-    """Tells if a numbered command can be sent while the one before it is under way in `batch`."""
-    # Each user has sequences of its own, and another token may be another user.
-    return batch.after is not None and (batch.node, batch.token) == (call.node, call.token)
+    def _request_for(self, batch: _Batch) -> _HttpRequest:
+        calls = [attempt.call for attempt in batch.attempts]
+        if batch.is_numbered:
+            after = batch.after if self._is_ordered else None
+            return _batch_request(calls, sequence=self.sequence, after=after)
+        if len(calls) > 1:
+            return _batch_request(calls)
+        return calls[0].single_request()

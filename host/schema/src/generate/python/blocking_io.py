@@ -1,4 +1,7 @@
-# Blocking input and output.
+# The loops of the blocking client: it repeats calls, and reads streams of requests and live answers.
+#
+# All decisions are in `call.py`, `link.py` and `live.py`. This file only sends, reads and sleeps for
+# them. `async_io.py` does the same with asyncio.
 
 from __future__ import annotations
 
@@ -8,24 +11,29 @@ import functools
 import http.client
 import os
 import socket
-import ssl
 import time
-import urllib.error
-import urllib.parse
-import urllib.request
 from collections import abc
 from typing import Any, Generic, Self, cast
 
+from .blocking_http import _open_with_urllib, _post, _process_local
+from .call import _Call, _Reply
 from .client import _Request
 from .errors import _CONNECTION_ERRORS, QuorateError
-from .link import _IDLE_CONNECTIONS_MAX, _Call, _HttpRequest, _Link
-from .live import _PAUSE_AFTER_ERROR, _LiveQuery
-from .sequences import _check_refusal, _is_numbered, _lost_result, _results_in, _Sequence, _together
-from .streams import SILENCE_MAX, _EventParser, _request_of, _Result
+from .link import _RECONNECT_BACKOFF, _Link
+from .live import _BACKOFF_AFTER_ERROR, _LiveQuery
+from .sequences import (
+    _batch_request,
+    _batch_results,
+    _check_batch_refusal,
+    _is_numbered,
+    _missing_result_error,
+    _Sequence,
+)
+from .streams import _CHUNK_BYTES_MAX, SILENCE_MAX, _EventParser, _read_session_event, _Result
 
 
-def _repeat(call: _Call, attempt: abc.Callable[[_Call], tuple[int, bytes | _Result]]) -> _Result:
-    """`attempt` returns a status, and the result of a success or the body of an error."""
+def _repeat(call: _Call, attempt: abc.Callable[[_Call], _Reply]) -> _Reply:
+    """Makes attempts until one succeeds, and returns its reply. Raises the error that ends the call."""
     while True:
         call.begin_attempt()
         if call.needs_token and _builtins.callable(call.link.token):
@@ -33,202 +41,141 @@ def _repeat(call: _Call, attempt: abc.Callable[[_Call], tuple[int, bytes | _Resu
                 token = call.link.token()
             call.authorize(token)
         try:
-            status, result = attempt(call)
+            reply = attempt(call)
         except _CONNECTION_ERRORS as error:
-            pause = call.failed(error)
+            backoff = call.failed(error)
         else:
-            if status < 300:
-                return cast("_Result", result)
-            pause = call.refused(status, cast("bytes", result))
-        time.sleep(pause)
+            if reply.status < 300:
+                return reply
+            backoff = call.refused(reply)
+        time.sleep(backoff)
 
 
 def _exchange(call: _Call) -> bytes:
+    """Repeats a call until it has an outcome, and returns the JSON of its result."""
     if not call.is_command:
-        return _repeat(call, _attempt_alone)
-    sequence: _Sequence = _of_process(call.link, "sequence", _Sequence)
-
-    def attempt(call: _Call) -> tuple[int, bytes]:
-        if not _is_numbered(call, call.link.gathers(call.url)):
-            return _attempt_alone(call)
-        request = _together([call], sequence, None)
-        status, body = _post(call, request)
-        if status != 200:
-            _check_refusal(request, status, 1)
-            return status, body
-        for _, status, text in _results_in(body.split(b"\n")[:-1]):
-            return status, text
-        raise _lost_result(request, is_of_node=not body)
-
+        return _repeat(call, _attempt_singly).body
+    sequence: _Sequence = _process_local(call.link, "sequence", _Sequence)
     sequence.add(call)
     try:
-        return _repeat(call, attempt)
+        return _repeat(call, lambda command: _attempt_command(command, sequence)).body
     finally:
         sequence.remove(call)
 
 
-def _attempt_alone(call: _Call) -> tuple[int, bytes]:
-    return _post(call, call.alone())
+def _attempt_singly(call: _Call) -> _Reply:
+    return _post(call, call.single_request())
 
 
-def _of_process(link: _Link, name: str, make: abc.Callable[[], object]) -> Any:
-    """The child of a fork must share no sequence and no connection with its parent."""
-    key = (os.getpid(), name)
-    return link.local[key] if key in link.local else link.local.setdefault(key, make())
+def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
+    """Only a batch can carry the number of a command. So the command is sent as a batch of one."""
+    if not _is_numbered(call, node_takes_batches=call.link.takes_batches(call.url)):
+        return _attempt_singly(call)
+    request = _batch_request([call], sequence=sequence)
+    reply = _post(call, request)
+    if reply.status != 200:
+        _check_batch_refusal(request, reply.status, call_count=1)
+        return reply
+    complete_lines = reply.body.split(b"\n")[:-1]
+    result = next(_batch_results(complete_lines), None)
+    if result is None:
+        # A node sends results or nothing. Any other body comes from a proxy.
+        raise _missing_result_error(request, is_of_node=not reply.body)
+    return result.reply
 
 
-def _post(call: _Call, request: _HttpRequest) -> tuple[int, bytes]:
-    """Returns the status and the body of the response."""
-    node: _KeptConnections = _of_process(call.link, call.url, lambda: _KeptConnections(request))
-    began = time.monotonic()
-    with node.response(request, call.time_limit) as response:
-        request.answered(response.status, response.headers.get)
-        call.retry_after = response.headers["retry-after"]
-        body = response.read()
-    if response.status == 200:
-        call.link.answered_after(time.monotonic() - began)
-    return response.status, body
-
-
-def _open(request: _HttpRequest, time_limit: float) -> http.client.HTTPResponse:
-    """Sends a request on a new connection, or through the proxy that the environment names."""
-    opened = urllib.request.Request(request.url + request.path, request.body, request.headers)
-    try:
-        response = urllib.request.urlopen(opened, timeout=time_limit, context=request.link.tls)
-    except urllib.error.HTTPError as error:
-        response = error
-    return cast("http.client.HTTPResponse", response)
-
-
-class _KeptConnections:
-    """The idle connections to a node. Threads share them."""
-
-    def __init__(self, request: _HttpRequest) -> None:
-        self._idle: list[http.client.HTTPConnection] = []
-        self._url = url = urllib.parse.urlsplit(request.url)
-        has_proxy = url.scheme in urllib.request.getproxies()
-        is_direct = not has_proxy or urllib.request.proxy_bypass(url.netloc)
-        self._is_kept = is_direct and url.scheme in ("http", "https")
-
-    def __del__(self) -> None:
-        for connection in self._idle:
-            connection.close()
-
-    @contextlib.contextmanager
-    def response(
-        self, request: _HttpRequest, time_limit: float
-    ) -> abc.Iterator[http.client.HTTPResponse]:
-        """The caller must read the whole body."""
-        if not self._is_kept:
-            with _open(request, time_limit) as response:
-                yield response
-            return
-        connection = self._take(request, time_limit)
-        with contextlib.ExitStack() as on_error:
-            on_error.callback(connection.close)
-            connection.request("POST", self._url.path + request.path, request.body, request.headers)
-            yield connection.getresponse()
-            if connection.sock is not None and len(self._idle) < _IDLE_CONNECTIONS_MAX:
-                on_error.pop_all()
-                self._idle.append(connection)
-
-    def _take(self, request: _HttpRequest, time_limit: float) -> http.client.HTTPConnection:
-        with contextlib.suppress(_builtins.IndexError):
-            while connection := self._idle.pop():
-                if _is_silent(connection.sock):
-                    connection.sock.settimeout(time_limit)
-                    return connection
-                connection.close()
-        if self._url.scheme == "http":
-            return http.client.HTTPConnection(self._url.netloc, timeout=time_limit)
-        tls = request.link.tls
-        return http.client.HTTPSConnection(self._url.netloc, timeout=time_limit, context=tls)
-
-
-def _is_silent(connection: socket.socket) -> bool:
-    """Returns false if the node has closed an idle connection."""
-    connection.setblocking(False)
-    try:
-        connection.recv(1)
-    except OSError as error:
-        return isinstance(error, (_builtins.BlockingIOError, ssl.SSLWantReadError))
-    return False
+def _attempt_stream(call: _Call) -> _Reply:
+    time_limit = SILENCE_MAX if call.is_patient else call.time_limit
+    response = _open_with_urllib(call.single_request(), time_limit)
+    if response.status >= 300:
+        with response:
+            return _Reply(response.status, response.read())
+    # The time limit would also hold for each later read, and urllib has no public way to change it.
+    cast("Any", response.fp).raw._sock.settimeout(SILENCE_MAX)
+    return _Reply(response.status, b"", stream=response)
 
 
 @contextlib.contextmanager
-def _stream(call: _Call) -> abc.Iterator[http.client.HTTPResponse]:
-    def attempt(call: _Call) -> tuple[int, bytes | http.client.HTTPResponse]:
-        response = _open(call.alone(), SILENCE_MAX if call.is_patient else call.time_limit)
-        if response.status < 300:
-            # The limit also holds for each read, and urllib has no public way to change it.
-            cast("Any", response.fp).raw._sock.settimeout(SILENCE_MAX)
-            return response.status, response
-        with response:
-            return response.status, response.read()
-
+def _open_stream(call: _Call) -> abc.Iterator[http.client.HTTPResponse]:
+    """Opens a stream at any node, and lets other threads break it through the link."""
+    response: http.client.HTTPResponse = _repeat(call, _attempt_stream).stream
     with (
-        _repeat(call, attempt) as response,
-        # Shutting down this copy wakes a thread that reads the response.
+        response,
+        # Shutting down this copy of the socket wakes a thread that reads the response.
         socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as twin,
     ):
         call.link.disconnect = functools.partial(twin.shutdown, socket.SHUT_RDWR)
         yield response
 
 
-def _requests(
-    link: _Link, command: object, *, owns_session: bool
+def _read_events(
+    link: _Link, response: http.client.HTTPResponse, parser: _EventParser[_Result]
+) -> abc.Iterator[_Result]:
+    """Returns the values in the events of a stream, until it breaks or the link is closed."""
+    with contextlib.suppress(*_CONNECTION_ERRORS):
+        while not link.is_closed:
+            chunk = response.read1(_CHUNK_BYTES_MAX)
+            if not chunk:
+                return
+            for value in parser.feed(chunk):
+                if link.is_closed:
+                    return
+                yield value
+
+
+def _session_requests(
+    link: _Link, command: object, *, closes_at_end: bool
 ) -> abc.Generator[Any, None, None]:
-    last = ""
+    """Returns the module's requests to the link's session, through one stream after another.
+
+    `command` is sent once the first stream is open. With `closes_at_end`, the session ends with the
+    loop.
+    """
+    last_event_id = ""
     try:
         while not link.is_closed:
-            call, before = link.stream(last), last
-            with _stream(call) as response:
+            call = link.stream_call(last_event_id)
+            has_brought_event = False
+            with _open_stream(call) as response:
                 link.connected(response.headers["Quorate-Session"])
                 if command is not None and not link.is_closed:
-                    _exchange(link.command("", command, None))
+                    _exchange(link.command_call("", command, None))
                     command = None
-                for last, request in _events(link, response, _EventParser(_request_of)):
-                    yield request
+                for event in _read_events(link, response, _EventParser(_read_session_event)):
+                    last_event_id = event.event_id
+                    has_brought_event = True
+                    yield event.request
                     try:
-                        _exchange(link.acknowledgement(call, last))
+                        _exchange(link.acknowledgement_call(call, last_event_id))
                     except QuorateError:
-                        # The next connection begins after `last`, which acknowledges it too.
+                        # The next stream begins after this event, which acknowledges it too.
                         break
             link.node = call.node + 1
-            if last == before and not link.is_closed:
-                time.sleep(0.1)
+            if not has_brought_event and not link.is_closed:
+                time.sleep(_RECONNECT_BACKOFF)
     except QuorateError:
+        # Closing the link breaks the stream on purpose.
         if not link.is_closed:
             raise
     finally:
-        if owns_session or link.is_closed:
+        if closes_at_end or link.is_closed:
             _close_quietly(link)
 
 
 def _live_results(query: _LiveQuery) -> abc.Generator[Any, None, None]:
+    """Returns answers and errors. An error is returned, because raising it would end the generator."""
     link = query.link
     while not link.is_closed:
         try:
-            with _stream(query.call()) as response:
-                yield from _events(link, response, _EventParser(query.results))
+            with _open_stream(query.next_call()) as response:
+                yield from _read_events(link, response, _EventParser(query.read_event))
         except QuorateError as error:
             if not link.is_closed and query.must_report(error):
                 yield error
-                time.sleep(_PAUSE_AFTER_ERROR)
+                time.sleep(_BACKOFF_AFTER_ERROR)
                 continue
-        time.sleep(0 if link.is_closed else query.ended())
-
-
-def _events(
-    link: _Link, response: http.client.HTTPResponse, parser: _EventParser[_Result]
-) -> abc.Iterator[_Result]:
-    """Reads events, until the connection breaks."""
-    with contextlib.suppress(*_CONNECTION_ERRORS):
-        while not link.is_closed and (chunk := response.read1(1 << 16)):
-            for event in parser.feed(chunk):
-                if link.is_closed:
-                    return
-                yield event
+        if not link.is_closed:
+            time.sleep(query.backoff())
 
 
 class _Requests(Generic[_Request]):
@@ -247,13 +194,13 @@ class _Requests(Generic[_Request]):
     def close(self) -> None:
         """Ends the loop, and closes the session."""
         _close_quietly(self._link)
-        # Fails if another thread runs the generator. That thread then ends it.
+        # This fails if another thread runs the generator. That thread then ends it.
         with contextlib.suppress(ValueError):
             self._generator.close()
 
 
 class _Live(_Requests[_Result]):
-    """The answers of a live query. After a refusal or a `timeout`, another loop can go on."""
+    """The answers of a live query. After a refusal or a `timeout`, another loop can continue."""
 
     def __next__(self) -> _Result:
         result = super().__next__()
@@ -263,21 +210,24 @@ class _Live(_Requests[_Result]):
 
 
 def _close(link: _Link) -> None:
-    if link.stop():
-        try:
-            _exchange(link.closing())
-        except QuorateError as error:
-            link.closed(error)
-        link.closed(None)
+    """Ends the link's loop of requests, and closes its session."""
+    if not link.begin_closing():
+        return
+    try:
+        _exchange(link.close_call())
+    except QuorateError as error:
+        link.finish_closing(error)
+    else:
+        link.finish_closing(None)
 
 
 def _close_quietly(link: _Link) -> None:
-    """A session that cannot be closed expires."""
+    """Never fails, because a session that cannot be closed expires anyway."""
     with contextlib.suppress(QuorateError):
         _close(link)
 
 
-def _close_in_process(process: int, link: _Link) -> None:
-    """The child of a fork leaves the session to its parent."""
-    if os.getpid() == process:
+def _close_in_process(process_id: int, link: _Link) -> None:
+    """Closes a session only in the process that has opened it, and not in the child of a fork."""
+    if os.getpid() == process_id:
         _close_quietly(link)

@@ -1,8 +1,13 @@
-# The classes that each generated client extends.
+# The classes that each generated client extends: one that blocks, and one for asyncio.
+#
+# A generated method only calls `_call`, `_ask`, `_live` or `_work` with these arguments:
+#
+# - `path` is "/NAME" for a named command or query. It is empty if `content` is the whole payload.
+# - `content` has the arguments, or is `ABSENT` if the function has none.
+# - `returns` names the variant of the response or answer that holds the result, if there is one.
 
 from __future__ import annotations
 
-import builtins as _builtins
 import contextlib
 import copy
 import os
@@ -12,9 +17,10 @@ from typing import Any, Generic, Self, TypeVar
 from .async_io import (
     _async_close,
     _async_live_results,
-    _async_requests,
+    _async_session_requests,
     _AsyncLive,
 )
+from .batching import _batched_exchange
 from .blocking_io import (
     _close,
     _close_quietly,
@@ -22,15 +28,14 @@ from .blocking_io import (
     _Live,
     _live_results,
     _Requests,
-    _requests,
+    _session_requests,
 )
-from .tls import _TlsContext
 from .errors import QuorateError
-from .batching import _gather
 from .link import _Link, _Token
 from .live import _LiveQuery
-from .partitions import _partition_needed, _places, _route
-from .shapes import _result
+from .partitions import _ONLY_PARTITION, _partition_needed, _route, _urls_by_place
+from .shapes import _parse_result
+from .tls import _TlsContext
 from .work import _JobWorker
 
 _Command = TypeVar("_Command")
@@ -53,20 +58,25 @@ class _Client:
         """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
         For a service with partitions, `partitions` has them instead, in the order of the partitions.
 
-        `token` is that of the client, or a function that returns the present token of a user,
+        `token` is that of the client, or a function that returns the current token of a user,
         or `None` for a visitor. With `ordered=False`, concurrent commands may take effect in
-        another order than that of their calls.
+        a different order from that of their calls.
 
         `timeout` is the time limit for a call and its retries, in seconds. For nodes with their
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
         certificate, if it lacks the host of the URL. Every node has the name "node".
         """
-        places = _places(urls, partitions)
-        tls = None if ca is None and server_name is None else _TlsContext.trusting(ca, server_name)
+        urls_by_place = _urls_by_place(urls, partitions)
+        tls = None
+        if ca is not None or server_name is not None:
+            tls = _TlsContext.trusting(ca, server_name)
         #: A link for each partition.
-        self._links = [_Link(nodes, token, timeout, tls) for nodes in places.values()]
-        for link, place in _builtins.zip(self._links, places, strict=True):
-            link.place, link.is_ordered = place, ordered
+        self._links: list[_Link] = []
+        for place, node_urls in urls_by_place.items():
+            link = _Link(node_urls, token, timeout, tls)
+            link.place = place
+            link.is_ordered = ordered
+            self._links.append(link)
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
         """Returns a client with a session, such as a worker.
@@ -74,23 +84,28 @@ class _Client:
         The session begins with `requests()`, and the commands of this client then belong to it.
         `capabilities` tell the module what the client can do.
         """
-        return self._with(self._only().fork(capabilities or {}))
+        return self._with_link(self._only().fork(capabilities or {}))
 
     def _partition(self, number: int) -> Self:
-        if len(self._links) == 1 and self._links[0].place not in ("", "1 of 1"):
+        """Returns a client for one partition, with the connections of this client."""
+        count = len(self._links)
+        first_place = self._links[0].place
+        is_whole_service = count > 1 or first_place in ("", _ONLY_PARTITION)
+        if not is_whole_service:
             raise ValueError("this client has only one partition: use that of the whole service")
-        if not 1 <= number <= len(self._links):
-            raise ValueError(f"the client has partitions 1 to {len(self._links)}, not {number}")
-        if not self._links[0].place:
+        if not 1 <= number <= count:
+            raise ValueError(f"the client has partitions 1 to {count}, not {number}")
+        if not first_place:
             raise ValueError("create the client with `partitions`")
-        return self._with(self._links[number - 1])
+        return self._with_link(self._links[number - 1])
 
-    def _with(self, link: _Link) -> Self:
+    def _with_link(self, link: _Link) -> Self:
         client = copy.copy(self)
         client._links = [link]
         return client
 
     def _only(self) -> _Link:
+        """Returns the link for a session. Raises if there are several partitions to choose from."""
         if len(self._links) > 1:
             raise _partition_needed("a session has no key", self._links)
         return self._links[0]
@@ -120,7 +135,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
         Leaving the loop closes the session.
         """
         link = _route(self._links, "command", "", command).fork({})
-        return _Requests(link, _requests(link, command, owns_session=True))
+        return _Requests(link, _session_requests(link, command, closes_at_end=True))
 
     def requests(self, command: _Command | None = None) -> abc.Iterator[_Request]:
         """Returns what the module sends to this session, each request once and in order.
@@ -130,20 +145,23 @@ class Quorate(_Client, Generic[_Command, _Request]):
         """
         link = self._only()
         link.begin_loop()
-        return _Requests(link, _requests(link, command, owns_session=False))
+        return _Requests(link, _session_requests(link, command, closes_at_end=False))
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
-        """Runs a command. `returns` is the variant of the response that holds the result."""
+        """Runs a command."""
         link = _route(self._links, "command", path, content, key)
-        return _result(_exchange(link.command(path, content, key)), "response" + path, returns)
+        response = _exchange(link.command_call(path, content, key))
+        return _parse_result(response, "response" + path, returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
         link = _route(self._links, "query", path, content)
-        return _result(_exchange(link.query(path, content)), "answer" + path, returns)
+        answer = _exchange(link.query_call(path, content))
+        return _parse_result(answer, "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
         """Answers a query now, and again whenever the answer changes."""
+        # The query gets its own link, so that closing it leaves the client's session alone.
         link = _route(self._links, "query", path, content).fork({})
         return _Live(link, _live_results(_LiveQuery(link, path, content, returns)))
 
@@ -178,7 +196,7 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         Leaving the loop closes the session.
         """
         link = _route(self._links, "command", "", command).fork({})
-        return _async_requests(link, command, owns_session=True)
+        return _async_session_requests(link, command, closes_at_end=True)
 
     def requests(self, command: _Command | None = None) -> abc.AsyncGenerator[_Request, None]:
         """Returns what the module sends to this session, each request once and in order.
@@ -189,17 +207,19 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         """
         link = self._only()
         link.begin_loop()
-        return _async_requests(link, command, owns_session=False)
+        return _async_session_requests(link, command, closes_at_end=False)
 
     async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
-        """Runs a command. `returns` is the variant of the response that holds the result."""
+        """Runs a command."""
         link = _route(self._links, "command", path, content, key)
-        return _result(await _gather(link.command(path, content, key)), "response" + path, returns)
+        response = await _batched_exchange(link.command_call(path, content, key))
+        return _parse_result(response, "response" + path, returns)
 
     async def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
         link = _route(self._links, "query", path, content)
-        return _result(await _gather(link.query(path, content)), "answer" + path, returns)
+        answer = await _batched_exchange(link.query_call(path, content))
+        return _parse_result(answer, "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _AsyncLive[Any]:
         """Answers a query now, and again whenever the answer changes."""

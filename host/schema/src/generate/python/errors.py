@@ -1,15 +1,26 @@
-# Errors of calls.
+# The errors of calls, and how the error responses of nodes are read.
+#
+# A node describes an error as a *problem*: a JSON object in the format of RFC 9457. Programs see
+# only `QuorateError`, and its subclasses for the module's named errors.
 
 from __future__ import annotations
 
 import builtins as _builtins
 import http.client
+import json
+import typing as _typing
 from typing import Any, cast
 
 from .shapes import _SHAPES, _decode
 
 ADVICE = "; if the module has changed, run `quorate generate` again"
 _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
+#: The `type` of a node's problem is this prefix and a stable name.
+_PROBLEM_PREFIX = "urn:quorate:"
+#: With these problems, the cluster has judged the command itself, so a repeat would fail too.
+_FINAL_REFUSALS = ("application-error", "module-trapped", "key-used")
+#: With these statuses, a node refuses a request now that it may have accepted a moment ago.
+_TEMPORARY_REFUSALS = (409, 429, 503)
 
 
 class QuorateError(Exception):
@@ -20,8 +31,10 @@ class QuorateError(Exception):
     the module, if the module refused the call.
     """
 
-    #: Seconds to wait, if the user was at a limit until the call's time ended.
+    #: Seconds to wait, if the user was at a rate limit until the call timed out.
     retry_after: float | None = None
+    #: The status of a response that does not come from a node, but from a proxy.
+    _proxy_status: int | None = None
 
     def __init__(self, type: str, message: str, applied: str, code: int | None = None) -> None:
         super().__init__(message)
@@ -31,26 +44,70 @@ class QuorateError(Exception):
 
 
 class _NotSentError(OSError):
-    """An attempt that no node has run."""
+    """Ends an attempt that no node has run."""
 
 
 class _OverdueError(OSError):
-    """An attempt whose node has been silent for too long. Its request goes on."""
+    """Ends an attempt whose node has been silent for too long. Its request keeps running."""
 
 
-#: The classes of the module's named errors, by code.
+#: The classes of the module's named errors, by code. The generated code fills this table.
 _ERRORS: dict[int, Any] = {}
 
 
 def _error_of(problem: dict[str, Any]) -> QuorateError:
-    """Returns the error for a problem of a node, with the class of the module's error."""
-    slug = str(problem.get("type")).removeprefix("urn:quorate:")
-    advice = ADVICE if slug.startswith(("invalid-payload", "unknown-")) else ""
+    """Returns the error for a node's problem. A named error of the module has its own class."""
+    slug = str(problem.get("type")).removeprefix(_PROBLEM_PREFIX)
+    may_be_outdated_client = slug == "invalid-payload" or slug.startswith("unknown-")
+    advice = ADVICE if may_be_outdated_client else ""
     message = f"{problem.get('title')}: {problem.get('detail')}{advice}"
-    applied, code = problem.get("applied", "unknown"), problem.get("code")
+    applied = problem.get("applied", "unknown")
+    code = problem.get("code")
     if code not in _ERRORS:
         return QuorateError(slug, message, applied, code)
     named = _ERRORS[code](slug, message, applied, code)
     # Old nodes send no fields.
     named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
     return cast("QuorateError", named)
+
+
+class _Refusal(_typing.NamedTuple):
+    """An error response that ends one attempt, and does not tell the outcome of the command."""
+
+    #: The `type` of the `QuorateError`, if the call ends with this refusal.
+    slug: str
+    message: str
+    #: True if this attempt has certainly not run the command. Earlier attempts may have.
+    had_no_effect: bool
+    is_of_node: bool
+
+
+def _read_refusal(status: int, body: bytes) -> _Refusal:
+    """Reads a response that is not a success. Raises if it is the outcome of the command."""
+    text = body.decode(errors="replace")
+    problem = _parse_problem(text)
+    if problem is None:
+        is_too_large = status == 413
+        slug = "too-large" if is_too_large else "http"
+        return _Refusal(slug, f"status {status}: {text}", is_too_large, is_of_node=False)
+
+    error = _error_of(problem)
+    # Only the module's own errors have a code.
+    is_refused = error.type in _FINAL_REFUSALS or error.code is not None
+    if error.applied == "yes" or (error.applied == "no" and is_refused):
+        raise error
+    # A proxy may have sent the request before. Then a temporary refusal proves nothing.
+    says_no_effect = error.applied == "no" or problem.get("attempt") == "not-applied"
+    had_no_effect = says_no_effect and status not in _TEMPORARY_REFUSALS
+    return _Refusal(error.type, str(error), had_no_effect, is_of_node=True)
+
+
+def _parse_problem(text: str) -> dict[str, Any] | None:
+    """Returns `None` unless the body comes from a node. A proxy may answer with any body."""
+    try:
+        body = json.loads(text)
+    except ValueError:
+        return None
+    if isinstance(body, dict) and str(body.get("type")).startswith(_PROBLEM_PREFIX):
+        return body
+    return None

@@ -1,111 +1,180 @@
-# Live queries, without input and output.
+# Keeps a live query going, through one stream after another. This file does no input or output.
 #
-# A query either *waits* for a first answer, with a deadline, or *follows* its stream. The caller runs
-# this loop: `call` gives the request for a stream, `results` reads each event, and `ended` gives the
-# backoff after the stream. If the request fails, `must_report` decides if the program learns of it.
+# A live query gets a new answer whenever the answer changes. Its *results* are these answers, and the
+# errors with which the module refuses the query. The caller runs this loop:
 #
-# An answer is never older than an earlier one. A stream that begins with older data is left for the
-# next node, and the query fails once each node has had only older data.
+# 1. `next_call` returns the call that opens a stream.
+# 2. `read_event` takes each event of the stream, and returns the results for the program.
+# 3. When the stream has ended, `backoff` returns the time before the next one.
+#
+# If one of these steps raises a `QuorateError`, `must_report` decides if the program gets it.
+#
+# The query is in one of two states. It is *waiting* until a stream brings a first answer, and fails
+# with a timeout if that takes too long. It is then *following*, without a time limit, until it needs
+# the next stream.
+#
+# An answer is never older than an earlier one. If a stream begins with older data, the query tries the
+# next node. It fails once all nodes have had older data.
 
 from __future__ import annotations
 
 import builtins as _builtins
-import math as _math
 import random as _random
-import re as _re
 import time
 import urllib.parse
 from typing import Any
 
+from .call import _LIVE_PATH, _Call
 from .errors import QuorateError, _error_of
-from .link import _LIVE, _Call, _Link
-from .shapes import ABSENT, _parse, _sent, _typed
-from .streams import SILENCE_MAX
+from .link import _Link
+from .shapes import ABSENT, _decode_result, _encode_payload, _parse
+from .streams import SILENCE_MAX, _ServerEvent
 
-#: Failures of a stream that mostly pass, such as those of a login provider or a proxy.
-_PASSING_FAILURE = _re.compile("no-token|http status (5|408|429)")
-#: Time before a query tries again, when its loop goes on after an error, in seconds.
-_PAUSE_AFTER_ERROR = 0.5
+#: A stream can have several queries, each under a name that the client chooses. Here it has one.
+_QUERY_NAME = "q"
+#: Backoff if the program continues its loop after an error, in seconds.
+_BACKOFF_AFTER_ERROR = 0.5
+#: The limit for the backoff between streams doubles with each short one, between these seconds.
+_LIVE_BACKOFF_MIN = 0.5
+_LIVE_BACKOFF_MAX = 5.0
+#: A stream that ends within this many seconds is short.
+_SHORT_STREAM_TIME = 1.0
+
+
+class _LeaveStreamError(_builtins.EOFError):
+    """Ends a stream like a broken connection, so that the query continues at the next node."""
 
 
 class _LiveQuery:
-    """A live query, through one stream after the other. A result is an answer or an error."""
-
     def __init__(self, link: _Link, path: str, content: object, returns: str | None) -> None:
         self.link = link
-        name = urllib.parse.unquote(path[1:])
-        content = _sent(content, "query" + path)
-        self._query = content if not path else name if content is ABSENT else {name: content}
-        self._kind = "answer" + path
+        self._query = _whole_query(path, content)
+        self._shape_name = "answer" + path
         self._returns = returns
-        #: The newest event, which a new stream may repeat, and its log index.
-        self._data = b""
-        self._index = 0
-        #: Numbers of streams in a row that were short, and that began with older data.
-        self._short = 0
-        self._older = 0
-        self._began = 0.0
-        #: Time at which the wait for a first answer becomes an error. `None` after this answer.
+        #: The data of the newest event. A new stream may repeat it, which is not news.
+        self._latest_data = b""
+        #: The log index of the newest event.
+        self._latest_index = 0
+        self._stream_began = 0.0
+        #: Number of streams in a row that were short.
+        self._short_streams = 0
+        #: Number of streams in a row that began with older data.
+        self._outdated_streams = 0
+        #: While the query is waiting, the time at which it fails. `None` while it is following.
         self._deadline: float | None = None
-        #: The failure that has prevented the last stream, if it may pass.
-        self._passing: QuorateError | None = None
+        #: The error of the last stream, if it was held back because it may pass.
+        self._held_error: QuorateError | None = None
 
-    def call(self) -> _Call:
-        self._began = time.monotonic()
-        self._deadline = self._deadline or self._began + self.link.timeout
-        passing, self._passing = self._passing, None
-        if self._began > self._deadline:
-            message = "the nodes accept the query, but send no answer"
-            raise passing or QuorateError("timeout", message, "no")
-        return _Call(self.link, _LIVE, {"q": self._query}, {})
+    def next_call(self) -> _Call:
+        """Returns the call that opens the next stream. Raises if the query has waited too long."""
+        now = time.monotonic()
+        self._stream_began = now
+        if self._deadline is None:
+            self._deadline = now + self.link.timeout
+        held_error = self._held_error
+        self._held_error = None
+        if now > self._deadline:
+            if held_error is not None:
+                raise held_error
+            raise QuorateError("timeout", "the nodes accept the query, but send no answer", "no")
+        return _Call(self.link, _LIVE_PATH, {_QUERY_NAME: self._query}, {})
 
-    def results(self, event: dict[bytes, bytes]) -> list[Any]:
+    def read_event(self, event: _ServerEvent) -> list[Any]:
         """Returns the new result in an event, if it has one. Raises if the stream must end."""
-        if not event:
-            # Comments do not replace the first answer.
-            if self._deadline and time.monotonic() > min(self._deadline, self._began + SILENCE_MAX):
-                raise _builtins.EOFError
+        is_comment = not event
+        if is_comment:
+            self._check_waiting_time()
             return []
-        data = event[b"data"]
         if event.get(b"event") == b"end":
-            problem = _parse(data)
-            if problem["status"] != 401 and problem["status"] < 500:
-                raise _error_of(problem)
-            raise _builtins.EOFError
+            raise _error_of_end(_parse(event[b"data"]))
+        # Only events without a type have answers. A later release may add further types.
         if b"event" in event:
             return []
-        if int(event[b"id"]) < self._index:
-            self._older += 1
-            if self._older < len(self.link.urls):
-                raise _builtins.EOFError
-            message = "the nodes have older data than before; the cluster may have been restored"
-            raise QuorateError("older-data", message, "no")
-        self._index, self._older, self._deadline = int(event[b"id"]), 0, None
-        if data == self._data:
+
+        index = int(event[b"id"])
+        self._check_not_older(index)
+        self._latest_index = index
+        self._outdated_streams = 0
+        self._deadline = None
+
+        data = event[b"data"]
+        if data == self._latest_data:
             return []
-        self._data = data
-        result = _parse(data)["q"]
+        self._latest_data = data
+        return [self._read_result(_parse(data)[_QUERY_NAME])]
+
+    def _check_waiting_time(self) -> None:
+        """Comments keep a connection alive, but they must not keep the query waiting for ever."""
+        if self._deadline is None:
+            return
+        if time.monotonic() > min(self._deadline, self._stream_began + SILENCE_MAX):
+            raise _LeaveStreamError
+
+    def _check_not_older(self, index: int) -> None:
+        if index >= self._latest_index:
+            return
+        self._outdated_streams += 1
+        if self._outdated_streams < len(self.link.urls):
+            raise _LeaveStreamError
+        message = "the nodes have older data than before; the cluster may have been restored"
+        raise QuorateError("older-data", message, "no")
+
+    def _read_result(self, result: dict[str, Any]) -> Any:
+        """Returns an answer or a `QuorateError`. After such an error, the stream continues."""
         if "problem" in result:
-            return [_error_of(result["problem"])]
+            return _error_of(result["problem"])
         try:
-            return [_typed(result["answer"], self._kind, self._returns)]
+            return _decode_result(result["answer"], self._shape_name, self._returns)
         except QuorateError as error:
-            return [error]
+            return error
 
     def must_report(self, error: QuorateError) -> bool:
-        """Tells if the program must learn of a failed call. Raises if no later call can succeed."""
-        is_passing = _PASSING_FAILURE.match(f"{error.type} {error}")
-        if not is_passing and error.type not in ("timeout", "unauthorized"):
+        """Tells if the program must get an error now. Raises it if no later stream can succeed."""
+        if _is_likely_to_pass(error):
+            has_time_left = self._deadline is None or time.monotonic() <= self._deadline
+            if has_time_left:
+                self._held_error = error
+                return False
+        elif error.type not in ("timeout", "unauthorized"):
             raise error
-        if is_passing and time.monotonic() <= (self._deadline or _math.inf):
-            self._passing = error
-            return False
-        # The next answer is news after this error, even if it has not changed.
-        self._data, self._deadline = b"", None
+        # If the program continues, the wait begins again. The next answer is then news, even if it
+        # has not changed.
+        self._deadline = None
+        self._latest_data = b""
         return True
 
-    def ended(self) -> float:
-        """Returns the backoff. It is random, because all clients of a node lose it together."""
+    def backoff(self) -> float:
+        """Moves on to the next node, and returns the seconds before the next stream."""
         self.link.node += 1
-        self._short = min(self._short + 1, 4) if time.monotonic() - self._began < 1 else 0
-        return _random.uniform(0.0, min(0.5 * 2.0**self._short, 5.0))
+        was_short = time.monotonic() - self._stream_began < _SHORT_STREAM_TIME
+        # After four doublings, the limit is at its maximum.
+        self._short_streams = min(self._short_streams + 1, 4) if was_short else 0
+        limit = min(_LIVE_BACKOFF_MIN * 2.0**self._short_streams, _LIVE_BACKOFF_MAX)
+        # The time is random, so that the clients of a failed node do not reach the next one together.
+        return _random.uniform(0.0, limit)
+
+
+def _whole_query(path: str, content: object) -> object:
+    """Returns a query together with its name: `"name"` or `{"name": content}`."""
+    content = _encode_payload(content, "query" + path)
+    if not path:
+        return content
+    name = urllib.parse.unquote(path[1:])
+    return name if content is ABSENT else {name: content}
+
+
+def _error_of_end(problem: dict[str, Any]) -> Exception:
+    """A node ends a stream with an event whose data is a problem."""
+    has_token_expired = problem["status"] == 401
+    is_fault_of_node = problem["status"] >= 500
+    if has_token_expired or is_fault_of_node:
+        return _LeaveStreamError()
+    return _error_of(problem)
+
+
+def _is_likely_to_pass(error: QuorateError) -> bool:
+    """Tells if a failure usually ends by itself, as those of a login provider or a proxy do."""
+    if error.type == "no-token":
+        return True
+    status = error._proxy_status
+    return status is not None and (500 <= status <= 599 or status in (408, 429))

@@ -1,11 +1,16 @@
-# Requests to `/v1/calls`, without input and output.
+# Batches of calls, and the numbers of commands. This file does no input or output.
 #
-# A command is *pending* in its sequence from its beginning to its outcome. Its number identifies it
-# in all attempts. Each request names the lowest pending number, so the cluster can forget the
-# responses below it, and never runs a command that was given up after that.
+# A *batch* is a request to `/v1/calls` with one or more calls. The node answers it with one line of
+# JSON for each call.
 #
-# A command also has an idempotency key until the cluster is known to take numbers. If a node or a
-# proxy refuses `/v1/calls`, the command goes *alone* to its own path, and only this key identifies it.
+# The commands of a client form a *sequence*, in which each has a number. A batch carries these
+# numbers, and the cluster recognises a repeat by them. A command is *pending* from its beginning to
+# its outcome. Each batch also names the lowest pending number. The cluster can then forget the
+# responses below that number, and never runs a late copy of a command that the client has dropped.
+#
+# Old nodes and some proxies refuse batches. A command then goes *singly* to its own path, such as
+# `/v1/call/set`, where only an idempotency key identifies it. So commands get such a key too, until
+# a response shows that the cluster takes numbers.
 
 from __future__ import annotations
 
@@ -14,22 +19,22 @@ import json
 import re as _re
 import threading as _threading
 import time
+import typing as _typing
 import uuid
 from collections import abc
 
+from .call import _BATCH_PATH, _Call, _HttpRequest, _Reply
 from .errors import _NotSentError
-from .link import _Call, _HttpRequest
 
-#: Time for which a node that takes no gathered calls gets none, in seconds.
-_ALONE_TIME = 60.0
-#: A sequence ends after this pause, in seconds. So the copies of a process that was saved and
-#: restored, as on some serverless hosts, do not share one.
-_SEQUENCE_PAUSE_MAX = 60.0
-#: `json.loads` would cost a second parse of each result.
-_RESULT_HEAD = _re.compile(rb'{"call":(\d+),"status":(\d+),.*?"body":')
-#: Such a key means the same in JSON as in a header.
+#: After this idle time, a new sequence begins, in seconds. Some serverless hosts save a process and
+#: restore several copies of it, and these copies must not share a sequence.
+_SEQUENCE_IDLE_MAX = 60.0
+#: Matches a line of the response to a batch, up to the call's result in the last field `body`. With
+#: `json.loads`, each result would be parsed twice.
+_RESULT_HEAD = _re.compile(rb'{"call":(?P<position>\d+),"status":(?P<status>\d+),.*?"body":')
+#: Printable ASCII without a space at either end. Such a key means the same in JSON as in a header.
 _PLAIN_KEY = _re.compile("[!-~]([ -~]*[!-~])?")
-#: Python writes these, but they are not JSON, and would spoil a whole request.
+#: Matches `NaN` or `Infinity` as a value. Python writes these, but they are not JSON.
 _NOT_JSON = _re.compile(rb"[:,\[] ?(NaN|-?Infinity)[,\]}]|^(NaN|-?Infinity)$")
 
 
@@ -37,20 +42,23 @@ class _Sequence:
     """Numbers the calls of a client. Threads can share it."""
 
     def __init__(self) -> None:
-        #: In the order of their numbers.
+        #: The calls without an outcome, in the order of their numbers.
         self.pending: dict[int, _Call] = {}
         self._lock = _threading.RLock()
         self._id = ""
-        self._numbers = 0
+        self._last_number = 0
+        #: A time of the wall clock, because the monotonic clock stands still in a saved process.
         self._idle_since = 0.0
 
     def add(self, call: _Call) -> None:
+        """Gives a new call its number. The caller must `remove` the call in the end."""
         with self._lock:
-            # The monotonic clock stands still while a process is saved.
-            if not self.pending and time.time() - self._idle_since > _SEQUENCE_PAUSE_MAX:
+            if not self.pending and time.time() - self._idle_since > _SEQUENCE_IDLE_MAX:
                 self._id = uuid.uuid4().hex
-            # With a date as its number, the cluster can refuse a repeat of any age.
-            self._numbers = call.number = max(self._numbers + 1, time.time_ns() // 1000)
+            # A number is also a time in microseconds. So the cluster can refuse a repeat of any age.
+            now_in_micros = time.time_ns() // 1000
+            call.number = max(self._last_number + 1, now_in_micros)
+            self._last_number = call.number
             self.pending[call.number] = call
 
     def remove(self, call: _Call) -> None:
@@ -58,64 +66,98 @@ class _Sequence:
             del self.pending[call.number]
             self._idle_since = time.time()
 
-    def params(self) -> str:
+    def query_string(self) -> str:
         with self._lock:
-            return f"?sequence={self._id}&pending={next(iter(self.pending))}"
+            lowest_pending = next(iter(self.pending))
+            return f"?sequence={self._id}&pending={lowest_pending}"
 
 
-def _can_share(call: _Call) -> bool:
-    """Tells if a call means the same in a request with others."""
-    may_lack_json = b"NaN" in call.body or b"Infinity" in call.body
-    if may_lack_json and _NOT_JSON.search(call.body):
+def _can_be_batched(call: _Call) -> bool:
+    """Tells if a call means the same in a batch as on its own, and cannot spoil the batch."""
+    # The search for the plain words is much faster than the pattern.
+    may_be_invalid = b"NaN" in call.body or b"Infinity" in call.body
+    if may_be_invalid and _NOT_JSON.search(call.body):
         return False
     return not call.key or _PLAIN_KEY.fullmatch(call.key) is not None
 
 
-def _is_numbered(call: _Call, gathers: bool) -> bool:
-    """Tells if the next attempt of a call has its number. `gathers` is about its node."""
+def _is_numbered(call: _Call, *, node_takes_batches: bool) -> bool:
+    """Tells if the next attempt of a call is sent with its number."""
     if not call.is_command:
         return False
-    # Only its number can tell if such a command was applied.
+    # An earlier attempt had only the number, so only the number can tell if it was applied.
     if not call.key and call.applied == "unknown":
         return True
-    return gathers and call.link.has_sequences is not False and _can_share(call)
+    may_take_numbers = call.link.has_sequences is not False
+    return node_takes_batches and may_take_numbers and _can_be_batched(call)
 
 
-def _together(calls: list[_Call], sequence: _Sequence | None, after: int | None) -> _HttpRequest:
-    """Returns one request for calls. They have numbers with `sequence`, and an order with `after`."""
+def _batch_request(
+    calls: list[_Call], *, sequence: _Sequence | None = None, after: int | None = None
+) -> _HttpRequest:
+    """Returns the request for a batch.
+
+    With `sequence`, the calls carry their numbers. With `after`, the cluster runs each call only
+    after the one before it. `after` is then the number of the command before the first call, or 0.
+    """
+    is_numbered = sequence is not None
     entries = []
     for call in calls:
-        if sequence is None or not call.link.has_sequences:
-            call.choose_key()
-        head = f'{{"path":{json.dumps(call.path)}'
-        if call.key:
-            head += f',"key":{json.dumps(call.key)}'
-        if sequence is not None:
-            head += f',"number":{call.number}'
+        are_numbers_enough = is_numbered and call.link.has_sequences
+        if not are_numbers_enough:
+            call.ensure_key()
+        entries.append(_batch_entry(call, is_numbered=is_numbered, after=after))
         if after is not None:
-            head, after = f'{head},"after":{after}', call.number
-        entries.append(b"%s%s%s}" % (head.encode(), call.body and b',"body":', call.body))
-    params = "" if sequence is None else sequence.params()
-    return _HttpRequest(calls[0], "/v1/calls" + params, b"[%s]" % b",".join(entries))
+            after = call.number
+    query_string = "" if sequence is None else sequence.query_string()
+    body = b"[" + b",".join(entries) + b"]"
+    return _HttpRequest(calls[0], _BATCH_PATH + query_string, body)
 
 
-def _results_in(lines: list[bytes]) -> abc.Iterator[tuple[int, int, bytes]]:
-    """Returns the position of the call, the status and the body in each line of a response."""
+def _batch_entry(call: _Call, *, is_numbered: bool, after: int | None) -> bytes:
+    """Returns the JSON object for one call. It is built by hand, because the body is JSON already."""
+    fields = f'"path":{json.dumps(call.path)}'
+    if call.key:
+        fields += f',"key":{json.dumps(call.key)}'
+    if is_numbered:
+        fields += f',"number":{call.number}'
+    if after is not None:
+        fields += f',"after":{after}'
+    if not call.body:
+        return b"{%s}" % fields.encode()
+    return b'{%s,"body":%s}' % (fields.encode(), call.body)
+
+
+class _BatchResult(_typing.NamedTuple):
+    #: The position of the call in its batch.
+    position: int
+    reply: _Reply
+
+
+def _batch_results(lines: list[bytes]) -> abc.Iterator[_BatchResult]:
+    """Reads complete lines of the response to a batch, and skips those that have no result."""
     for line in lines:
-        if head := _RESULT_HEAD.match(line):
-            yield int(head[1]), int(head[2]), line[head.end() : -1]
+        head = _RESULT_HEAD.match(line)
+        if head is not None:
+            # The result reaches up to the closing brace of the line.
+            body = line[head.end() : -1]
+            yield _BatchResult(int(head["position"]), _Reply(int(head["status"]), body))
 
 
-def _check_refusal(request: _HttpRequest, status: int, calls: int) -> None:
-    """Raises if the calls of a refused request should go alone, to get their own errors."""
-    if status < 500 and status not in (401, 412, 429) and (status, calls) != (413, 1):
+def _check_batch_refusal(request: _HttpRequest, status: int, *, call_count: int) -> None:
+    """Raises if a refusal may be due to the batching. The calls then try again singly."""
+    is_call_too_large = status == 413 and call_count == 1
+    # These are a refused token, a wrong partition, and a user's rate limit.
+    would_fail_singly = status >= 500 or status in (401, 412, 429) or is_call_too_large
+    if not would_fail_singly:
         # The node is too old, or a proxy lacks the path.
-        request.link.alone_until[request.url] = time.monotonic() + _ALONE_TIME
+        request.link.note_refused_batch(request.url)
         raise _NotSentError(f"{request.url} refuses `/v1/calls` with the status {status}")
 
 
-def _lost_result(request: _HttpRequest, *, is_of_node: bool) -> OSError:
-    # A proxy may answer unknown paths with a page.
+def _missing_result_error(request: _HttpRequest, *, is_of_node: bool) -> OSError:
+    """Returns the error for a successful response to a batch that lacks a call's result."""
+    # A proxy may answer a path that it does not know with a web page.
     if not is_of_node:
-        request.link.alone_until[request.url] = time.monotonic() + _ALONE_TIME
+        request.link.note_refused_batch(request.url)
     return _builtins.ConnectionError("the response lacks the result")

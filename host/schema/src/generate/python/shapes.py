@@ -1,19 +1,38 @@
-# JSON with the types of the module.
+# Converts between JSON and the types of the module.
+#
+# JSON has no tuples and no dates. To find them, each value is converted together with its *shape*, a
+# small description of the type that the module declares for it. A shape is one of these:
+#
+# - "any", "null", "boolean", "string", "float", "integer", "wide" or "date"
+# - ["constant", STRING], or ["named", KEY] for an entry of `_SHAPES`
+# - ["list", SHAPE], ["tuple", SHAPES] or ["union", SHAPES]
+# - ["object", FIELDS], or ["object", FIELDS, SHAPE] if it can have other keys. Each field is
+#   [NAME, SHAPE, IS_REQUIRED].
 
 from __future__ import annotations
 
 import datetime as _datetime
 import json
 from collections import abc
-from typing import Any, cast
+from typing import Any
 
 from .dates import _date_of, _micros_of
 from .errors import ADVICE, QuorateError
 
-#: Content of a command without fields, and default of a field that the caller has not given.
+#: The content of a function without arguments, and the default of a field that is not given.
 ABSENT: Any = object()
-#: The types of the module, if its JSON has values that must become tuples or dates.
+#: The shapes of the module, by keys such as "command/set". The generator fills this table only if
+#: the module has tuples or dates.
 _SHAPES: dict[str, Any] = {}
+#: The types of Python that each simple shape allows.
+_SCALAR_TYPES: dict[str, tuple[type, ...]] = {
+    "null": (type(None),),
+    "boolean": (bool,),
+    "string": (str,),
+    "float": (int, float),
+    "integer": (int,),
+    "wide": (int,),
+}
 
 
 def _parse(text: bytes) -> Any:
@@ -23,14 +42,18 @@ def _parse(text: bytes) -> Any:
         raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
 
 
-def _result(text: bytes, kind: str, returns: str | None) -> Any:
-    return _typed(_parse(text), kind, returns)
+def _parse_result(text: bytes, shape_name: str, returns: str | None) -> Any:
+    return _decode_result(_parse(text), shape_name, returns)
 
 
-def _typed(value: Any, kind: str, returns: str | None) -> Any:
-    """`kind` may end with the path of a command or query, which can have a result of its own."""
-    shape = _SHAPES.get(kind) or _SHAPES.get(kind.partition("/")[0], "any")
-    result = _decode(value, shape)
+def _decode_result(value: Any, shape_name: str, returns: str | None) -> Any:
+    """Converts a received value, and unwraps it from the variant `returns` if that is given.
+
+    `shape_name` is a key such as "response/set". If that function has no shape of its own, the shape
+    of all responses is used.
+    """
+    kind, _, _ = shape_name.partition("/")
+    result = _decode(value, _SHAPES.get(shape_name) or _SHAPES.get(kind, "any"))
     if returns is None:
         return result
     if result == returns:
@@ -43,85 +66,128 @@ def _typed(value: Any, kind: str, returns: str | None) -> Any:
 
 def _decode(value: Any, shape: Any) -> Any:
     """Turns the values that the module declares as tuples or timestamps into tuples and dates."""
-    shape = _select(value, shape)
+    shape = _select_shape(value, shape)
     if shape == "date" and isinstance(value, int):
         return _date_of(value)
-    if isinstance(shape, str) or not isinstance(value, (list, dict)):
+    if isinstance(shape, str):
         return value
     if isinstance(value, dict):
-        return {name: _decode(item, _part(shape, name)) for name, item in value.items()}
-    items = [_decode(item, _part(shape, at)) for at, item in enumerate(value)]
-    return tuple(items) if shape[0] == "tuple" else items
+        return {name: _decode(field, _inner_shape(shape, name)) for name, field in value.items()}
+    if isinstance(value, list):
+        items = [_decode(item, _inner_shape(shape, index)) for index, item in enumerate(value)]
+        return tuple(items) if shape[0] == "tuple" else items
+    return value
 
 
-def _sent(value: Any, kind: str) -> Any:
-    """Returns a command or query with its dates as numbers."""
-    return value if value is ABSENT else _encode(value, _SHAPES.get(kind, "any"))
+def _encode_payload(content: Any, shape_name: str) -> Any:
+    """Returns the content of a command or query with its dates as numbers."""
+    if content is ABSENT:
+        return content
+    return _encode(content, _SHAPES.get(shape_name, "any"))
 
 
 def _encode(value: Any, shape: Any) -> Any:
-    shape = _select(value, shape)
+    shape = _select_shape(value, shape)
     if shape == "date":
         return _micros_of(value)
-    if isinstance(shape, str) or not isinstance(value, (list, tuple, dict)):
+    if isinstance(shape, str):
         return value
     if isinstance(value, dict):
-        return {name: _encode(item, _part(shape, name)) for name, item in value.items()}
-    return [_encode(item, _part(shape, at)) for at, item in enumerate(value)]
+        return {name: _encode(field, _inner_shape(shape, name)) for name, field in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_encode(item, _inner_shape(shape, index)) for index, item in enumerate(value)]
+    return value
 
 
-def _select(value: Any, shape: Any) -> Any:
-    """Follows names, and returns the variant of a union that describes `value` best."""
+def _select_shape(value: Any, shape: Any) -> Any:
+    """Follows names, and picks the variant of a union that describes `value` best."""
+    if isinstance(shape, str):
+        return shape
     if shape[0] == "named":
-        return _select(value, _SHAPES[shape[1]])
+        return _select_shape(value, _SHAPES[shape[1]])
     if shape[0] != "union":
         return shape
-    variants = (it for strict in (True, False) for it in shape[1] if _fits(value, it, strict))
-    return _select(value, next(variants, "any"))
+    _, variants = shape
+    for is_strict in (True, False):
+        for variant in variants:
+            if _fits(value, variant, is_strict=is_strict):
+                return _select_shape(value, variant)
+    return "any"
 
 
-def _part(shape: Any, key: int | str) -> Any:
-    """Returns the shape of an item or a field."""
-    if shape[0] == "list":
+def _inner_shape(shape: Any, key: int | str) -> Any:
+    """Returns the shape of an item of a list or tuple, or of a field of an object."""
+    kind = shape[0]
+    if kind == "list":
         return shape[1]
-    if shape[0] == "tuple":
-        return dict(enumerate(shape[1])).get(cast("int", key), "any")
-    if shape[0] != "object":
-        return "any"
-    others = shape[2] if len(shape) > 2 else "any"
-    return next((field for name, field, _ in shape[1] if name == key), others)
+    if kind == "tuple":
+        _, item_shapes = shape
+        is_item = isinstance(key, int) and key < len(item_shapes)
+        return item_shapes[key] if is_item else "any"
+    if kind == "object":
+        for name, field_shape, _ in shape[1]:
+            if name == key:
+                return field_shape
+        if _has_other_keys(shape):
+            return shape[2]
+    return "any"
 
 
-def _fits(value: Any, shape: Any, is_strict: bool) -> bool:
-    """Without `is_strict`, unknown fields do not matter."""
+def _has_other_keys(object_shape: Any) -> bool:
+    return len(object_shape) > 2
+
+
+def _fits(value: Any, shape: Any, *, is_strict: bool) -> bool:
+    """Tells if `value` has the shape. Unless `is_strict`, it may also have unknown fields."""
+    if shape == "any":
+        return True
     if shape == "date":
         return isinstance(value, _datetime.datetime) or type(value) in (int, float)
     if isinstance(shape, str):
-        types = {"null": [type(None)], "boolean": [bool], "string": [str], "float": [int, float]}
-        return shape == "any" or type(value) in cast("list[type]", types.get(shape, [int]))
-    if shape[0] == "constant":
+        # `isinstance` would take a `bool` for an `int`.
+        return type(value) in _SCALAR_TYPES[shape]
+
+    kind = shape[0]
+    if kind == "constant":
         return bool(value == shape[1])
-    if shape[0] == "named":
-        return _fits(value, _SHAPES[shape[1]], is_strict)
-    if shape[0] == "union":
-        return any(_fits(value, variant, is_strict) for variant in shape[1])
-    if shape[0] != "object":
-        return (
-            isinstance(value, (list, tuple))
-            and (shape[0] == "list" or len(value) == len(shape[1]))
-            and all(_fits(item, _part(shape, at), is_strict) for at, item in enumerate(value))
-        )
-    if not isinstance(value, dict) or any(it[2] and it[0] not in value for it in shape[1]):
+    if kind == "named":
+        return _fits(value, _SHAPES[shape[1]], is_strict=is_strict)
+    if kind == "union":
+        return any(_fits(value, variant, is_strict=is_strict) for variant in shape[1])
+    if kind == "object":
+        return isinstance(value, dict) and _fits_object(value, shape, is_strict=is_strict)
+    return isinstance(value, (list, tuple)) and _fits_items(value, shape, is_strict=is_strict)
+
+
+def _fits_items(items: abc.Sequence[Any], shape: Any, *, is_strict: bool) -> bool:
+    if shape[0] == "tuple" and len(items) != len(shape[1]):
         return False
-    known = [name for name, _, _ in shape[1] if name in value]
-    unknown = list(value.keys() - known)
-    if unknown and is_strict and len(shape) == 2:
+    return all(
+        _fits(item, _inner_shape(shape, index), is_strict=is_strict)
+        for index, item in enumerate(items)
+    )
+
+
+def _fits_object(value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
+    fields = shape[1]
+    if any(is_required and name not in value for name, _, is_required in fields):
         return False
-    return all(_fits(value[name], _part(shape, name), is_strict) for name in known + unknown)
+    # The known fields are checked first, because they begin with the tag of a variant.
+    known_keys = [name for name, _, _ in fields if name in value]
+    unknown_keys = list(value.keys() - known_keys)
+    if unknown_keys and is_strict and not _has_other_keys(shape):
+        return False
+    return all(
+        _fits(value[key], _inner_shape(shape, key), is_strict=is_strict)
+        for key in known_keys + unknown_keys
+    )
 
 
 def _given(fields: dict[str, Any], nullable: abc.Container[str] = ()) -> dict[str, Any]:
-    """Leaves out the fields that the caller has not given. `None` is a value if it is allowed."""
+    """Leaves out the optional fields that the caller has not given. Generated methods call this.
+
+    `None` counts as not given, except for the fields in `nullable`.
+    """
     return {
         name: value
         for name, value in fields.items()

@@ -1,43 +1,66 @@
-# Server-sent events.
+# Parses server-sent events, the format in which a node streams requests and live answers.
+#
+# An event consists of lines such as `id: 7` and `data: {…}`, and ends with an empty line. A line that
+# begins with a colon is a comment, which only shows that the connection is alive.
 
 from __future__ import annotations
 
+import typing as _typing
 from collections import abc
 from typing import Any, Generic, TypeVar
 
 from .errors import QuorateError
-from .shapes import _result
+from .shapes import _parse_result
 
 _Result = TypeVar("_Result")
+#: The fields of an event by name. A comment counts as an event without fields.
+_ServerEvent = dict[bytes, bytes]
 
-#: A node that is silent for this time is dead, in seconds. Idle streams get a line every 5 s.
+#: A node that is silent for this time counts as dead, in seconds. On an idle stream, a node sends a
+#: comment every 5 s.
 SILENCE_MAX = 15.0
+#: Most bytes that are read from a connection at once.
+_CHUNK_BYTES_MAX = 1 << 16
 
 
-def _request_of(event: dict[bytes, bytes]) -> list[tuple[str, Any]]:
-    """Returns the id and the request in the event of a session."""
+class _SessionEvent(_typing.NamedTuple):
+    """A request of the module to a session."""
+
+    event_id: str
+    request: Any
+
+
+def _read_session_event(event: _ServerEvent) -> list[_SessionEvent]:
+    """Returns the request in an event of a session's stream, or nothing for a comment."""
+    if not event:
+        return []
+    # A node sends this type if the module cannot convert a request to JSON.
     if event.get(b"event") == b"error":
         raise QuorateError("no-json", event[b"data"].decode(), "unknown")
-    return [(event[b"id"].decode(), _result(event[b"data"], "request", None))] if event else []
+    return [_SessionEvent(event[b"id"].decode(), _parse_result(event[b"data"], "request", None))]
 
 
 class _EventParser(Generic[_Result]):
-    """Reads server-sent events. `read` returns the values in an event. A comment has no fields."""
+    """Splits the bytes of a stream into events. `read` turns each event into any number of values."""
 
-    def __init__(self, read: abc.Callable[[dict[bytes, bytes]], list[_Result]]) -> None:
+    def __init__(self, read: abc.Callable[[_ServerEvent], list[_Result]]) -> None:
         self._read = read
-        self._rest = b""
-        self._fields: dict[bytes, bytes] = {}
+        self._partial_line = b""
+        self._partial_event: _ServerEvent = {}
 
     def feed(self, chunk: bytes) -> abc.Iterator[_Result]:
-        """Returns the values of each event that is complete now."""
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
+        """Returns the values of all events that this chunk completes."""
+        lines = (self._partial_line + chunk).split(b"\n")
+        self._partial_line = lines.pop()
         for line in lines:
             name, _, value = line.rstrip(b"\r").partition(b": ")
-            if name and name != b":":
-                self._fields[name] = self._fields.get(name, b"") + value
+            is_field = name not in (b"", b":")
+            if is_field:
+                self._partial_event[name] = self._partial_event.get(name, b"") + value
             elif line.startswith(b":"):
                 yield from self._read({})
-            elif b"data" in self._fields:
-                fields, self._fields = self._fields, {}
-                yield from self._read(fields)
+            elif b"data" in self._partial_event:
+                # An empty line completes the event.
+                event = self._partial_event
+                self._partial_event = {}
+                yield from self._read(event)

@@ -1,4 +1,7 @@
-# The parts of TLS that the standard library lacks.
+# TLS with the cluster's own certificate authority.
+#
+# The certificate of a node may lack the host in its URL, for example behind a tunnel. The client then
+# checks the certificate against a different name.
 
 from __future__ import annotations
 
@@ -8,12 +11,13 @@ from typing import Any, Self
 
 
 class _TlsContext(ssl.SSLContext):
-    """Checks certificates against `server_name`. urllib has no option for this."""
+    """Checks certificates against `server_name` if it is set. urllib has no option for this."""
 
     server_name: str | None = None
 
     @classmethod
     def trusting(cls, ca: str | os.PathLike[str] | None, server_name: str | None) -> Self:
+        """Returns a context that trusts the file `ca`, or else the authorities of the system."""
         context = cls(ssl.PROTOCOL_TLS_CLIENT)
         context.server_name = server_name
         if ca is None:

@@ -1,7 +1,10 @@
-# The users that tokens name.
+# Tells which user a token names.
 #
-# A command runs as the user who made it, or not at all. So it keeps its first token in all
-# attempts. If a node refuses this token, the command takes a new one only of the same user.
+# A program can have a function that returns the token of the user who is signed in. That user can
+# change while a command is being repeated.
+#
+# A command runs as the user who made it, or not at all. So it keeps its first token in all attempts.
+# If a node refuses that token, the command takes a new token only if it names the same user.
 
 from __future__ import annotations
 
@@ -11,9 +14,9 @@ import json
 
 
 def _may_replace(refused: str, token: str, *, is_first_attempt: bool) -> bool:
-    """Tells if a command may go on with a new token.
+    """Tells if a command may continue with a new token, after its old one was refused.
 
-    A token that names no user, such as that of a visitor, is replaced only at the first attempt.
+    A token that names no user, such as that of a visitor, is replaced only after the first attempt.
     Later, somebody else may have signed in.
     """
     user = _user_of(refused)
@@ -23,10 +26,17 @@ def _may_replace(refused: str, token: str, *, is_first_attempt: bool) -> bool:
 
 
 def _user_of(token: str) -> object:
-    """Returns the subject of a JWT, or the name of a test user. The node checks the token."""
+    """Returns the subject of a JWT, or the name in a test user's token "dev:NAME?CLAIMS".
+
+    This does not verify the token. The node does that.
+    """
     if token.startswith("dev:"):
-        return token.removeprefix("dev:").partition("?")[0]
+        name, _, _ = token.removeprefix("dev:").partition("?")
+        return name
     try:
-        return json.loads(_base64.urlsafe_b64decode(token.split(".")[1] + "=="))["sub"]
+        encoded_claims = token.split(".")[1]
+        # A JWT leaves out the padding, and the decoder ignores any that is too much.
+        claims = json.loads(_base64.urlsafe_b64decode(encoded_claims + "=="))
+        return claims["sub"]
     except (ValueError, _builtins.LookupError, _builtins.TypeError):
         return None

@@ -1,7 +1,11 @@
-// Hooks for React 18 and later.
+// Hooks for React 18 and later. They read the sources of a `QuorateStore` (`typescript/store.ts`),
+// which `QuorateProvider` creates anew for each user.
 //
 // On a server and during hydration, each hook returns its first state, whatever the store has by
 // then. So a part of the page that is hydrated late still matches its HTML.
+//
+// Some memos here depend on values that their functions do not read, such as the user. The React
+// Compiler would remove such dependencies, and the directive "use no memo" keeps it from doing so.
 
 import * as React from "react";
 import type { Quorate } from "../typescript/client.ts";
@@ -29,16 +33,19 @@ interface QuorateCommandState {
 
 /** The last argument of a hook for a query. */
 interface QuorateHookOptions<Answer> {
-  /** An answer that the server has got. It is shown until the first live one. */
+  /** An answer from rendering on the server. It is shown until the first live answer arrives. */
   initial?: Answer | undefined;
 }
 
-/** In place of the arguments of a query, this means that there is nothing to ask yet. */
+/** Pass this instead of the arguments of a query if there is nothing to ask yet. */
 const skip: unique symbol = Symbol("skip");
 const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
 const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 const NO_CONNECTION = { isConnected: undefined };
-/** The store that has shown an initial answer. A component that mounts again may have another user. */
+/**
+ * The store that has first shown each initial answer. A component that mounts again may belong to a
+ * different user, who must not see that answer.
+ */
 const FIRST_STORES = new WeakMap<object, QuorateStore>();
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
 
@@ -48,7 +55,6 @@ function QuorateProvider(props: {
   user?: string | null | undefined;
   children?: React.ReactNode;
 }): React.ReactElement {
-  // The compiler of React must keep dependencies that the function does not read.
   "use no memo";
   const { client, user, children } = props;
   const store = React.useMemo(() => new QuorateStore(client), [client, user]);
@@ -67,8 +73,11 @@ function useLive<Parts extends unknown[], T>(
     args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
   const state = useSource(store, source, NO_ANSWER);
   const isWaiting = state.data === undefined && state.error === undefined;
-  const data = useInitial(store, source, options?.initial, isWaiting);
-  return React.useMemo(() => (data === undefined ? state : { ...state, data }), [state, data]);
+  const initialData = useInitial(store, source, options?.initial, isWaiting);
+  return React.useMemo(
+    () => (initialData === undefined ? state : { ...state, data: initialData }),
+    [state, initialData],
+  );
 }
 
 /** Returns a live list that grows by pages. The query must have the arguments `after` and `until`. */
@@ -81,8 +90,11 @@ function usePages<Args, T>(
   const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
   const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
   const isWaiting = state.isLoading && state.items.length === 0;
-  const items = useInitial(store, source, options?.initial, isWaiting)?.items;
-  return React.useMemo(() => (items === undefined ? state : { ...state, items }), [state, items]);
+  const initialItems = useInitial(store, source, options?.initial, isWaiting)?.items;
+  return React.useMemo(
+    () => (initialItems === undefined ? state : { ...state, items: initialItems }),
+    [state, initialItems],
+  );
 }
 
 /** Returns a function that runs a command, and resolves when the live answers include its effect. */
@@ -91,13 +103,15 @@ function useCommand<Parts extends unknown[], Result>(
 ): [(...parts: Parts) => Promise<Result>, QuorateCommandState] {
   "use no memo";
   const store = useStore();
-  // State of React would not change until a transition ends. Another user must not see the error.
+  // The status lives outside React, whose own state would not change until a transition ends. It is
+  // new for each store, because a different user must not see the error.
   const status = React.useMemo(() => new CommandStatus(), [store]);
   const run = React.useCallback(
     (...parts: Parts) => status.watch(store.run(command, ...parts)),
     [store, status, command],
   );
-  return [run, React.useSyncExternalStore(status.subscribe, status.get, () => NO_CALLS)];
+  const state = React.useSyncExternalStore(status.subscribe, status.get, () => NO_CALLS);
+  return [run, state];
 }
 
 /** Tells if the live queries get their answers. `isConnected` is undefined before that is known. */
@@ -112,14 +126,14 @@ function useStore(): QuorateStore {
   return store;
 }
 
-/** `empty` is the state before the first answer, or without a source. */
+/** Returns the state of a source. `empty` is the state on a server, or without a source. */
 function useSource<State>(
   store: QuorateStore,
   source: QuorateSource<State> | undefined,
   empty: State,
 ): State {
   "use no memo";
-  // Each render makes a new source.
+  // Each render creates a new source object. Only a different key is a reason to subscribe again.
   const { subscribe, get } = React.useMemo(
     () => source ?? { subscribe: () => () => {}, get: () => empty },
     [store, source?.key],
@@ -127,7 +141,10 @@ function useSource<State>(
   return React.useSyncExternalStore(subscribe, get, () => empty);
 }
 
-/** Returns the answer from the first render, until a live one comes, or the query or the user changes. */
+/**
+ * Returns the initial answer of the first render, for as long as it should be shown. That ends for
+ * good when a live answer arrives, or when the query or the user changes.
+ */
 function useInitial<Answer>(
   store: QuorateStore,
   source: { readonly key: string } | undefined,
@@ -135,44 +152,49 @@ function useInitial<Answer>(
   isWaiting: boolean,
 ): Answer | undefined {
   const key = source?.key;
-  const isOfOtherUser = (FIRST_STORES.get(Object(answer)) ?? store) !== store;
+  // A `WeakMap` takes only objects as keys, so an answer such as a number is wrapped, and never found.
+  const firstStore = FIRST_STORES.get(Object(answer));
+  const isOfOtherUser = firstStore !== undefined && firstStore !== store;
   const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherUser;
   const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
   React.useEffect(() => {
     if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);
   }, [first]);
   if (first === undefined) return undefined;
-  if (isWaiting && first.store === store && first.key === key) return first.answer;
+  const isSameQuery = first.store === store && first.key === key;
+  if (isWaiting && isSameQuery) return first.answer;
   setFirst(undefined);
   return undefined;
 }
 
-/** The calls of one button or form. */
+/** Tracks the calls of one `useCommand`, such as those of a button or a form. */
 class CommandStatus {
   private state = NO_CALLS;
-  private pending = 0;
+  private pendingCalls = 0;
   private readonly listeners = new Set<() => void>();
 
   readonly get = () => this.state;
 
   readonly subscribe = (listener: () => void) => {
     this.listeners.add(listener);
-    return () => void this.listeners.delete(listener);
+    return () => {
+      this.listeners.delete(listener);
+    };
   };
 
-  /** The error of `call` counts as handled, because the state has it. */
+  /** Tracks a call. Its error counts as handled, because the state shows it. */
   watch<Result>(call: Promise<Result>): Promise<Result> {
-    this.change(1, undefined);
+    this.update(this.pendingCalls + 1, undefined);
     call.then(
-      () => this.change(-1, this.state.error),
-      (error) => this.change(-1, error),
+      () => this.update(this.pendingCalls - 1, this.state.error),
+      (error) => this.update(this.pendingCalls - 1, error),
     );
     return call;
   }
 
-  private change(calls: number, error: Error | undefined): void {
-    this.pending += calls;
-    this.state = { isPending: this.pending > 0, error };
+  private update(pendingCalls: number, error: Error | undefined): void {
+    this.pendingCalls = pendingCalls;
+    this.state = { isPending: pendingCalls > 0, error };
     for (const listener of this.listeners) listener();
   }
 }

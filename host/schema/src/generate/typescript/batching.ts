@@ -1,36 +1,40 @@
-// Sends the calls that wait at the same moment in one request. No call waits for a timer.
+// Batches the calls that wait at the same moment into one HTTP request. No call waits for a timer.
 //
-// A call is in its queue from its beginning to its outcome. Each of its attempts first *waits* for
-// its token, is then *ready*, and is at last *under way* in a request. Between two attempts, the
-// call has none.
+// A call stays in its queue from its beginning to its outcome. Each of its attempts goes through three
+// states: it *waits* for its token, is then *ready*, and is finally *in flight* in a request. During a
+// backoff, the call has no attempt.
 //
-// Commands have numbers. An ordered command names the nearest earlier one that is still in the
-// queue, and the cluster runs it only after that one. So it need not wait for a response. Commands
-// also have idempotency keys until the cluster is known to take numbers.
+// The commands of a queue form a *sequence*, in which each has a number. The cluster recognises a
+// repeat by that number. An ordered command also names the nearest earlier command that is still in
+// the queue, and the cluster runs it only after that one. So it can be sent without waiting for the
+// earlier response.
+//
+// Old clusters do not know numbers. So commands also get idempotency keys, until a response shows that
+// the cluster takes numbers.
 
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
-import { randomDigits } from "./platform.ts";
-import { AttemptFailure } from "./errors.ts";
+import { AttemptFailure, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
+import { randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
-/** With this many open requests, further calls wait until one ends, or until they fill another. */
+/** With this many open requests, further calls wait until one ends, or until they fill a batch. */
 const OPEN_REQUESTS_MAX = 4;
-/** With this many calls, the limit is halved: a request costs as much as a hundred calls. */
+/** With this many calls, that limit is halved, because a request costs as much as a hundred calls. */
 const MANY_CALLS = 64;
-/** Requests overtake each other, so more of them would only cause repeats. */
+/** Limit even for full batches of ordered commands. More would overtake each other, and be repeated. */
 const ORDERED_REQUESTS_MAX = 8;
-const GATHERED_CALLS_MAX = 128;
-/** Limit for paths, keys and bodies. In UTF-8, a request stays below the limit for a user. */
-const GATHERED_CHARS_MAX = 16_000;
-/** Further calls wait in the client. */
+const BATCH_CALLS_MAX = 128;
+/** Limit for the paths, keys and bodies of a batch. In UTF-8, it stays below the limit for a user. */
+const BATCH_CHARS_MAX = 16_000;
+/** Only this many of the oldest calls are sent. Further calls wait in the client. */
 const SENT_CALLS_MAX = 1024;
 /**
- * A sequence ends after this pause, in milliseconds. So the copies of a process that was saved and
- * restored, as on some serverless hosts, do not share one.
+ * After this idle time, a queue begins a new sequence, in milliseconds. Some serverless hosts save a
+ * process and restore several copies of it, and these copies must not share a sequence.
  */
-const SEQUENCE_PAUSE_MAX = 60_000;
+const SEQUENCE_IDLE_MAX = 60_000;
 
 /** A command or query, from its beginning to its outcome. */
 interface QueuedCall {
@@ -38,54 +42,58 @@ interface QueuedCall {
   readonly body: string;
   readonly retries: CallRetries;
   readonly number: number;
-  /** Empty for a query, and for a command that only its number identifies. */
+  /** The idempotency key. Empty for a query, and for a command that only its number identifies. */
   key: string;
   attempt: CallAttempt | undefined;
   /** All requests that have carried the call. */
   readonly requests: CallRequest[];
-  /** The outcome that an overdue request has brought between two attempts. */
+  /** The outcome, if the request of an earlier attempt has brought it late. */
   outcome: CallResult | undefined;
 }
 
 interface CallAttempt {
+  /** True once the token is known. */
   isReady: boolean;
   token: string | undefined;
-  /** Is set while the attempt is under way. */
+  /** Is set while the attempt is in flight. */
   request: CallRequest | undefined;
   resolve(result: CallResult): void;
 }
 
-/** The last call before the present one that has a request. */
+/** During a flush, the nearest earlier call that is in a request. */
 interface EarlierCall {
   readonly number: number;
   readonly request: CallRequest;
 }
 
-/** The queries of a client, its ordered commands, or its other commands. */
+/** The queries of a client, its ordered commands, or its unordered commands. */
 class CallQueue implements RequestOwner {
   readonly link: ClusterLink;
   readonly kind: RequestOwner["kind"];
-  /** In the order of their numbers. */
+  /** The calls without an outcome, in the order of their numbers. */
   private readonly pending = new Set<QueuedCall>();
-  private sequence = "";
+  private sequenceId = "";
   private lastNumber = 0;
   private idleSince = 0;
   private openRequests = 0;
-  private isScheduled = false;
-  /** One timer for all deadlines is much cheaper than one for each. */
-  private timer: { at: number; handle: ReturnType<typeof setTimeout> } | undefined;
+  private isFlushScheduled = false;
+  /** The request to which the current flush adds calls. */
+  private filling: CallRequest | undefined;
+  /** Fires at the earliest deadline. One timer for all calls is much cheaper than one for each. */
+  private timer: { deadline: number; handle: ReturnType<typeof setTimeout> } | undefined;
 
   constructor(link: ClusterLink, kind: CallQueue["kind"]) {
     this.link = link;
     this.kind = kind;
   }
 
+  /** Gives a new call its number. The caller must `remove` the call in the end. */
   add(path: string, body: string, key: string, retries: CallRetries): QueuedCall {
     const now = Date.now();
-    if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_PAUSE_MAX) {
-      this.sequence = randomDigits();
+    if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_IDLE_MAX) {
+      this.sequenceId = randomDigits();
     }
-    // With a date as its number, the cluster can refuse a repeat of any age.
+    // A number is also a time in microseconds. So the cluster can refuse a repeat of any age.
     const number = Math.max(this.lastNumber + 1, 1000 * now);
     const call = {
       path,
@@ -105,14 +113,14 @@ class CallQueue implements RequestOwner {
   remove(call: QueuedCall): void {
     this.pending.delete(call);
     for (const request of call.requests) request.leave(call);
-    this.schedule();
+    this.scheduleFlush();
     if (this.pending.size > 0) return;
     this.idleSince = Date.now();
     clearTimeout(this.timer?.handle);
     this.timer = undefined;
   }
 
-  /** Makes one attempt at a call. */
+  /** Makes one attempt at a call, as soon as its token is known. */
   send(
     call: QueuedCall,
     token: string | undefined | Promise<string | undefined>,
@@ -124,138 +132,177 @@ class CallQueue implements RequestOwner {
         request: undefined,
         resolve,
       };
-      const begin = (known: string | undefined) => {
+      const onToken = (knownToken: string | undefined) => {
         attempt.isReady = true;
-        attempt.token = known;
-        this.schedule();
+        attempt.token = knownToken;
+        this.scheduleFlush();
       };
-      const fail = (error: unknown) => call.attempt === attempt && this.finish(call, { error });
+      const onTokenError = (error: unknown) => {
+        if (call.attempt === attempt) this.finishAttempt(call, { error });
+      };
       call.attempt = attempt;
-      this.expireAt(call.retries.deadline);
-      if (typeof token === "object") token.then(begin, fail);
-      else begin(token);
-      if (call.outcome !== undefined) this.finish(call, call.outcome);
+      this.watchDeadline(call.retries.deadline);
+      if (typeof token === "object") token.then(onToken, onTokenError);
+      else onToken(token);
+      if (call.outcome !== undefined) this.finishAttempt(call, call.outcome);
     });
   }
 
-  /** Ends the present attempt of a call without a result. */
-  giveUp(call: QueuedCall): void {
-    const { request, isReady } = call.attempt ?? {};
-    const cause = isReady ? "earlier calls have not ended" : "there is no token or session yet";
-    const message = request ? `${request.url} does not answer` : cause;
-    this.finish(call, { error: new AttemptFailure("timeout", message, "attempt", !request) });
+  /** Fails the current attempt of a call, because the call has timed out or was cancelled. */
+  abandonAttempt(call: QueuedCall): void {
+    const request = call.attempt?.request;
+    let message = "there is no token or session yet";
+    if (request !== undefined) message = `${request.url} does not answer`;
+    else if (call.attempt?.isReady) message = "earlier calls have not ended";
+    const error = timeoutFailure(message, { wasSent: request !== undefined });
+    this.finishAttempt(call, { error });
   }
 
   sequenceParams(): string {
+    // The cluster may forget the responses to all commands before the oldest pending one.
     const [oldest] = this.pending;
-    return `?sequence=${this.sequence}&pending=${oldest?.number}`;
+    return `?sequence=${this.sequenceId}&pending=${oldest?.number}`;
   }
 
   receive(request: CallRequest, call: QueuedCall, result: CallResult): void {
-    if (call.attempt?.request === request) this.finish(call, result);
-    else if (endsCall(result)) {
+    const isCurrentAttempt = call.attempt?.request === request;
+    if (isCurrentAttempt) {
+      this.finishAttempt(call, result);
+    } else if (isOutcome(result)) {
+      // The call may be in a backoff. Then its next attempt finds the outcome.
       call.outcome = result;
-      this.finish(call, result);
+      this.finishAttempt(call, result);
     }
   }
 
   release(): void {
     this.openRequests -= 1;
-    this.schedule();
+    this.scheduleFlush();
   }
 
-  private finish(call: QueuedCall, result: CallResult): void {
+  private finishAttempt(call: QueuedCall, result: CallResult): void {
     call.attempt?.resolve(result);
     call.attempt = undefined;
   }
 
-  private expireAt(at: number): void {
-    if (this.timer !== undefined && this.timer.at <= at) return;
+  /** Makes sure that the timer fires at `deadline` or earlier. */
+  private watchDeadline(deadline: number): void {
+    if (this.timer !== undefined && this.timer.deadline <= deadline) return;
     clearTimeout(this.timer?.handle);
-    const expire = () => {
-      this.timer = undefined;
-      let next = Infinity;
-      for (const call of this.pending) {
-        const deadline = call.attempt ? call.retries.deadline : Infinity;
-        if (deadline <= Date.now()) this.giveUp(call);
-        else next = Math.min(next, deadline);
-      }
-      if (next < Infinity) this.expireAt(next);
-    };
-    // `setTimeout` would end a very long time at once.
-    this.timer = { at, handle: setTimeout(expire, Math.min(at - Date.now(), SILENCE_MAX)) };
+    // `setTimeout` fires at once if its delay is very long.
+    const delay = Math.min(deadline - Date.now(), SILENCE_MAX);
+    this.timer = { deadline, handle: setTimeout(() => this.abandonExpiredAttempts(), delay) };
   }
 
-  private schedule(): void {
-    if (this.isScheduled) return;
-    this.isScheduled = true;
+  private abandonExpiredAttempts(): void {
+    this.timer = undefined;
+    let nextDeadline = Infinity;
+    for (const call of this.pending) {
+      if (call.attempt === undefined) continue;
+      const { deadline } = call.retries;
+      if (deadline <= Date.now()) this.abandonAttempt(call);
+      else nextDeadline = Math.min(nextDeadline, deadline);
+    }
+    if (nextDeadline < Infinity) this.watchDeadline(nextDeadline);
+  }
+
+  /** Flushes in a microtask, so that the calls that the program makes in one go share a request. */
+  private scheduleFlush(): void {
+    if (this.isFlushScheduled) return;
+    this.isFlushScheduled = true;
     void Promise.resolve().then(() => this.flush());
   }
 
-  /** Puts the attempts that are ready into requests, and sends these. */
+  /**
+   * Packs the ready attempts into requests, and sends these. If the last request is not full and too
+   * many are open, it is dropped. Its attempts stay ready, and the next flush packs them again.
+   */
   private flush(): void {
-    this.isScheduled = false;
+    this.isFlushScheduled = false;
+    this.filling = undefined;
     const isOrdered = this.kind === "ordered";
-    const gathers = this.link.gathers(this.link.node);
-    let filling: CallRequest | undefined;
+    const takesBatches = this.link.takesBatches(this.link.node);
     let earlier: EarlierCall | undefined;
-    const sendFilling = () => {
-      if (filling !== undefined) this.start(filling);
-      filling = undefined;
-    };
-    let count = 0;
+    let visited = 0;
     for (const call of this.pending) {
-      if (++count > SENT_CALLS_MAX) break;
+      visited += 1;
+      if (visited > SENT_CALLS_MAX) break;
       if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {
-        // The commands of a request follow each other without a gap.
-        if (isOrdered) sendFilling();
+        // The ordered commands of a request follow each other without a gap, so the request ends here.
+        if (isOrdered) this.sendFilling();
         earlier = { number, request: attempt.request };
         continue;
       }
-      const isNumbered = this.isNumbered(call, gathers);
+      const isNumbered = this.isNumbered(call, takesBatches);
       if (!attempt?.isReady || !this.mayFollow(earlier, attempt, isNumbered)) {
+        // No later command may overtake this one.
         if (isOrdered) break;
         continue;
       }
-      const chars = call.path.length + call.key.length + call.body.length;
-      const isShared = isNumbered || (gathers && isPlainKey(call.key));
-      if (!isShared || !fitsInto(filling, attempt, chars, isNumbered)) sendFilling();
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
-      const request = filling ?? new CallRequest(this, attempt.token, after);
-      request.calls.push(call);
-      request.chars += chars;
-      filling = request;
-      earlier = { number, request };
-      if (!isShared || request.chars > GATHERED_CHARS_MAX) sendFilling();
+      const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
+      earlier = { number, request: this.pack(call, attempt.token, after, mayShare) };
     }
     const openMax = this.pending.size < MANY_CALLS ? OPEN_REQUESTS_MAX : OPEN_REQUESTS_MAX / 2;
-    if (this.openRequests < openMax) sendFilling();
+    if (this.openRequests < openMax) this.sendFilling();
   }
 
-  private isNumbered({ key, retries }: QueuedCall, gathers: boolean): boolean {
+  /** Tells if the next attempt of a call is sent with its number. */
+  private isNumbered({ key, retries }: QueuedCall, takesBatches: boolean): boolean {
     if (this.kind === "queries") return false;
-    // Only its number can tell if such a command was applied.
+    // An earlier attempt had only the number, so only the number can tell if it was applied.
     if (key === "" && retries.applied === "unknown") return true;
-    return gathers && isPlainKey(key) && this.link.hasSequences !== false;
+    return takesBatches && isPlainKey(key) && this.link.hasSequences !== false;
   }
 
-  /** Tells if an attempt can be sent while an earlier call is still under way. */
-  private mayFollow(earlier: EarlierCall | undefined, { token }: CallAttempt, isNumbered: boolean) {
+  /** Tells if an attempt can be sent while an earlier call is still in flight. */
+  private mayFollow(earlier: EarlierCall | undefined, attempt: CallAttempt, isNumbered: boolean) {
     if (this.kind !== "ordered" || earlier === undefined) return true;
     const { request } = earlier;
-    // Each user has sequences of its own, and another token may be another user.
-    const isSameWay = request.node === this.link.node && request.token === token;
-    return isNumbered && request.after !== undefined && isSameWay;
+    const areBothNumbered = isNumbered && request.isNumbered;
+    // Each user has separate sequences, and a different token may belong to a different user.
+    return areBothNumbered && request.node === this.link.node && request.token === attempt.token;
   }
 
-  private start(request: CallRequest): void {
-    const hasNumbers = request.after !== undefined && this.link.hasSequences === true;
-    const needsKeys = this.kind !== "queries" && !hasNumbers;
+  /**
+   * Adds a call to the request that is being filled, or to a new one. Returns that request. `after` is
+   * the number of the previous command, or `undefined` if the call is sent without numbers.
+   */
+  private pack(
+    call: QueuedCall,
+    token: string | undefined,
+    after: number | undefined,
+    mayShare: boolean,
+  ): CallRequest {
+    const chars = call.path.length + call.key.length + call.body.length;
+    const { filling } = this;
+    const fits =
+      filling !== undefined &&
+      filling.token === token &&
+      filling.isNumbered === (after !== undefined) &&
+      filling.calls.length < BATCH_CALLS_MAX &&
+      filling.chars + chars <= BATCH_CHARS_MAX;
+    if (!mayShare || !fits) this.sendFilling();
+
+    const request = this.filling ?? new CallRequest(this, token, after);
+    request.calls.push(call);
+    request.chars += chars;
+    this.filling = request;
+    if (!mayShare || request.chars > BATCH_CHARS_MAX) this.sendFilling();
+    return request;
+  }
+
+  private sendFilling(): void {
+    const request = this.filling;
+    if (request === undefined) return;
+    this.filling = undefined;
+    const areNumbersEnough = request.isNumbered && this.link.hasSequences === true;
+    const needsKeys = this.kind !== "queries" && !areNumbersEnough;
     for (const call of request.calls) {
       call.retries.node = request.node;
-      // The cluster remembers keys with this prefix for minutes, and others for hours.
+      // The cluster remembers idempotency keys with this prefix for minutes, and others for hours.
       if (needsKeys && call.retries.applied === "no") call.key ||= `quorate-${randomDigits()}`;
       if (call.attempt !== undefined) call.attempt.request = request;
       call.requests.push(request);
@@ -265,24 +312,13 @@ class CallQueue implements RequestOwner {
   }
 }
 
-function fitsInto(
-  request: CallRequest | undefined,
-  { token }: CallAttempt,
-  chars: number,
-  isNumbered: boolean,
-): boolean {
-  if (request === undefined || request.calls.length === GATHERED_CALLS_MAX) return false;
-  const isSameKind = request.token === token && (request.after !== undefined) === isNumbered;
-  return isSameKind && request.chars + chars <= GATHERED_CHARS_MAX;
-}
-
-/** Tells if no further attempt could change a result. */
-function endsCall(result: CallResult): boolean {
+/** Tells if a result ends its call, because no further attempt could change it. */
+function isOutcome(result: CallResult): boolean {
   if ("text" in result || !(result.error instanceof AttemptFailure)) return true;
   return result.error.scope === "call" && !result.error.needsToken;
 }
 
-/** Tells if a key means the same in JSON as in a header. */
+/** Tells if an idempotency key means the same in the JSON of a batch as in a header. */
 function isPlainKey(key: string): boolean {
   return key === key.trim() && /^[ -~]*$/.test(key);
 }

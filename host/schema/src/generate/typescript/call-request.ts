@@ -1,25 +1,35 @@
 // One HTTP request with commands or queries.
 //
+// A single call without a number goes to its own path, such as `/v1/call/set`. All other requests are
+// batches. They go to `/v1/calls`, which answers with one line of JSON for each call.
+//
 // A request is *open* until each of its calls has a result. If the node is silent for too long, the
-// request becomes *overdue*: its calls try the next node, but the request goes on. The node may
-// only be slow, and then its answer is the first one. A request ends when no call waits for it.
+// request becomes *overdue*: its calls try the next node, but the request keeps running. The node may
+// only be slow, and then its answer is the first to arrive. A request is aborted when no call waits
+// for it any more.
 
+import type { QueuedCall } from "./batching.ts";
 import {
   AttemptFailure,
   connectionFailure,
-  problem,
+  harmlessFailure,
   QuorateError,
+  readErrorResponse,
   silenceFailure,
 } from "./errors.ts";
-import type { QueuedCall } from "./batching.ts";
 import type { ClusterLink } from "./link.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
-/** Time for which a node that takes no gathered calls gets none, in milliseconds. */
-const ALONE_TIME = 60_000;
-/** A slow network sends so many characters in a millisecond. */
+const BATCH_PATH = "/v1/calls";
+/** Characters that a slow network sends in a millisecond. */
 const SLOW_UPLOAD_RATE = 50;
+/**
+ * Matches a line of the response to a batch, up to the call's result in the last field `body`. The
+ * groups are the position of the call, its status, and its log index. `JSON.parse` would round the
+ * large numbers in the result.
+ */
+const RESULT_HEAD = /^{"call":(\d+),"status":(\d+),(?:"index":"(\d+)",)?.*?"body":/;
 
 /** The JSON of a success with its log index, or the failure of an attempt. */
 type CallResult = { text: string; index: number } | { error: unknown };
@@ -28,28 +38,28 @@ type CallResult = { text: string; index: number } | { error: unknown };
 interface RequestOwner {
   readonly link: ClusterLink;
   readonly kind: "queries" | "ordered" | "unordered";
-  /** Returns the parameters of the URL for numbered commands. */
+  /** Returns the query string of the URL for numbered commands. */
   sequenceParams(): string;
+  /** Takes the result of one call. After an overdue request's timeout, a second result may follow. */
   receive(request: CallRequest, call: QueuedCall, result: CallResult): void;
   /** Is called once, when the request is no longer open. */
   release(): void;
 }
 
 class CallRequest {
-  /** Position in `urls`. */
   readonly node: number;
   readonly token: string | undefined;
-  /** `undefined` if no call is numbered. Otherwise the number of the call before the first one. */
-  readonly after: number | undefined;
   readonly calls: QueuedCall[] = [];
-  /** Length of the paths, keys and bodies. */
+  /** Total length of the calls' paths, keys and bodies. */
   chars = 0;
   private readonly owner: RequestOwner;
+  /** The number of the command before the first call, or 0. `undefined` if no call is numbered. */
+  private readonly after: number | undefined;
   private readonly unanswered = new Set<QueuedCall>();
   private readonly abort = new AbortController();
   private isOpen = true;
-  private began = 0;
-  private silenceTimer: ReturnType<typeof setTimeout> | undefined;
+  private sentAt = 0;
+  private overdueTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(owner: RequestOwner, token: string | undefined, after: number | undefined) {
     this.owner = owner;
@@ -62,140 +72,180 @@ class CallRequest {
     return this.owner.link.urlOf(this.node);
   }
 
+  get isNumbered(): boolean {
+    return this.after !== undefined;
+  }
+
+  /** Milliseconds that a slow network needs to send this request. */
+  private get uploadTime(): number {
+    return this.chars / SLOW_UPLOAD_RATE;
+  }
+
   /** Sends the calls, and passes their results to the owner. */
   async run(): Promise<void> {
-    const { calls, after } = this;
-    for (const call of calls) this.unanswered.add(call);
-    this.began = Date.now();
-    this.expectAnswer(this.chars / SLOW_UPLOAD_RATE);
-    const timer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
+    for (const call of this.calls) this.unanswered.add(call);
+    this.sentAt = Date.now();
+    this.restartOverdueTimer(this.uploadTime);
+    const abortTimer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
     try {
-      const [first] = calls;
-      if (first && calls.length === 1 && after === undefined) await this.sendAlone(first);
-      else await this.sendTogether();
+      const [first] = this.calls;
+      if (first && this.calls.length === 1 && !this.isNumbered) await this.sendSingle(first);
+      else await this.sendBatch();
       if (this.unanswered.size > 0) throw new Error("the response lacks the result");
     } catch (cause) {
       const isKnown = cause instanceof AttemptFailure || cause instanceof QuorateError;
       const error = isKnown ? cause : connectionFailure(this.url, cause);
       for (const call of this.unanswered) this.deliver(call, { error });
     }
-    clearTimeout(timer);
+    clearTimeout(abortTimer);
     this.close();
   }
 
   /** Notes that a call no longer waits for this request. */
   leave(call: QueuedCall): void {
-    if (this.unanswered.delete(call) && this.unanswered.size === 0) this.abort.abort();
+    const wasWaiting = this.unanswered.delete(call);
+    if (wasWaiting && this.unanswered.size === 0) this.abort.abort();
   }
 
   private close(): void {
-    clearTimeout(this.silenceTimer);
+    clearTimeout(this.overdueTimer);
     if (this.isOpen) this.owner.release();
     this.isOpen = false;
   }
 
-  /** Starts the time after which this request is overdue. */
-  private expectAnswer(extraTime = 0): void {
+  private restartOverdueTimer(extraTime = 0): void {
+    clearTimeout(this.overdueTimer);
+    if (!this.isOpen) return;
     const { link } = this.owner;
-    // Without another address, a repeat helps only behind a balancer.
+    // With a single URL, a repeat helps only behind a load balancer. So each repeat waits longer.
     const silences = link.urls.length > 1 ? 0 : (this.calls[0]?.retries.silences ?? 0);
-    const time = Math.max(link.patience.milliseconds, growingPatience(silences));
-    const becomeOverdue = () => {
-      const error = silenceFailure(this.url);
-      for (const call of this.unanswered) this.owner.receive(this, call, { error });
-      this.close();
-    };
-    clearTimeout(this.silenceTimer);
-    if (this.isOpen) this.silenceTimer = setTimeout(becomeOverdue, time + extraTime);
+    const patience = Math.max(link.patience.milliseconds, growingPatience(silences));
+    this.overdueTimer = setTimeout(() => this.becomeOverdue(), patience + extraTime);
+  }
+
+  private becomeOverdue(): void {
+    const error = silenceFailure(this.url);
+    for (const call of this.unanswered) this.owner.receive(this, call, { error });
+    this.close();
   }
 
   private deliver(call: QueuedCall, result: CallResult): void {
-    if (!this.unanswered.delete(call)) return;
-    const age = Date.now() - this.began;
-    if ("text" in result) this.owner.link.patience.answeredAfter(age);
-    // A browser or proxy may have sent the request before, when the cluster would have accepted it.
-    else if (age > PATIENCE + this.chars / SLOW_UPLOAD_RATE) call.retries.applied = "unknown";
+    const wasWaiting = this.unanswered.delete(call);
+    if (!wasWaiting) return;
+    const duration = Date.now() - this.sentAt;
+    if ("text" in result) {
+      this.owner.link.patience.answeredAfter(duration);
+    } else if (duration > PATIENCE + this.uploadTime) {
+      // A late refusal may be for a repeat by the browser or a proxy. The cluster may have accepted
+      // the first try.
+      call.retries.applied = "unknown";
+    }
     this.owner.receive(this, call, result);
   }
 
-  private post(path: string, key: string, body: string): Promise<globalThis.Response> {
+  private async post(path: string, key: string, body: string): Promise<globalThis.Response> {
     const { link, kind } = this.owner;
     const hasCommands = kind !== "queries";
-    return link.postCall(this.node, path, key, hasCommands, this.token, body, this.abort.signal);
+    const session = hasCommands ? link.session.id : "";
+    const headers = { "idempotency-key": key, "quorate-session": session };
+    const request = { url: this.url + path, headers, body, signal: this.abort.signal };
+    const response = await link.transport.send(request, this.token);
+    if (hasCommands && response.ok) {
+      link.noteCommandResponse(response, { wasBatch: path.startsWith(BATCH_PATH) });
+    }
+    return response;
   }
 
-  private async sendAlone(call: QueuedCall): Promise<void> {
+  private async sendSingle(call: QueuedCall): Promise<void> {
     const response = await this.post(call.path, call.key, call.body);
+    const { status, headers } = response;
     // The node has answered, and a long body takes its time.
-    this.expectAnswer(SILENCE_MAX);
+    this.restartOverdueTimer(SILENCE_MAX);
     const text = await response.text();
-    if (!response.ok) throw problem(response.status, text, response.headers.get("retry-after"));
-    this.deliver(call, { text, index: Number(response.headers.get("quorate-index")) });
+    if (!response.ok) throw readErrorResponse(status, text, headers.get("retry-after"));
+    this.deliver(call, { text, index: Number(headers.get("quorate-index")) });
   }
 
-  private async sendTogether(): Promise<void> {
+  private async sendBatch(): Promise<void> {
     const { link } = this.owner;
-    const params = this.after === undefined ? "" : this.owner.sequenceParams();
-    const response = await this.post(`/v1/calls${params}`, "", this.body());
+    const params = this.isNumbered ? this.owner.sequenceParams() : "";
+    const response = await this.post(BATCH_PATH + params, "", this.batchBody());
     const { status, headers } = response;
     if (response.ok) {
       await this.readResults(response);
-      // A proxy may answer unknown paths with a page.
+      // A proxy may answer a path that it does not know with a web page.
       const isOfNode = headers.get("content-type") === "application/x-ndjson";
-      if (this.unanswered.size > 0 && !isOfNode) link.sendAlone(this.node, ALONE_TIME);
+      if (this.unanswered.size > 0 && !isOfNode) link.noteRefusedBatch(this.node);
       return;
     }
-    const failure = problem(status, await response.text(), headers.get("retry-after"));
-    const isTooLarge = status === 413 && this.calls.length === 1;
-    if (status >= 500 || [401, 412, 429].includes(status) || isTooLarge) throw failure;
-    // The node is too old, or a proxy lacks the path. Alone, each call gets its own error.
-    link.sendAlone(this.node, ALONE_TIME);
-    throw new AttemptFailure(failure.type, failure.message, "attempt", true);
+
+    const failure = readErrorResponse(status, await response.text(), headers.get("retry-after"));
+    if (this.wouldFailUnbatched(status)) throw failure;
+    // The node is too old, or a proxy lacks the path. Sent singly, each call gets its own result.
+    link.noteRefusedBatch(this.node);
+    throw harmlessFailure(failure.type, failure.message, "attempt");
   }
 
-  private body(): string {
-    let { after } = this;
-    const entries = this.calls.map(({ path, number, key, body }) => {
+  /** Tells if a refusal with this status has nothing to do with the batching. */
+  private wouldFailUnbatched(status: number): boolean {
+    const isCallTooLarge = status === 413 && this.calls.length === 1;
+    // These are a refused token, a wrong partition, and a user's rate limit.
+    return status >= 500 || [401, 412, 429].includes(status) || isCallTooLarge;
+  }
+
+  /** Returns a JSON array with an object for each call. The calls' bodies are JSON already. */
+  private batchBody(): string {
+    const entries: string[] = [];
+    let previousNumber = this.after;
+    for (const { path, key, body, number } of this.calls) {
       let fields = `"path":${JSON.stringify(path)}`;
       if (key !== "") fields += `,"key":${JSON.stringify(key)}`;
       if (body !== "") fields += `,"body":${body}`;
-      if (after === undefined) return `{${fields}}`;
-      fields += `,"number":${number}`;
-      if (this.owner.kind === "ordered") fields += `,"after":${after}`;
-      after = number;
-      return `{${fields}}`;
-    });
-    return `[${entries}]`;
+      if (this.isNumbered) {
+        fields += `,"number":${number}`;
+        if (this.owner.kind === "ordered") fields += `,"after":${previousNumber}`;
+        previousNumber = number;
+      }
+      entries.push(`{${fields}}`);
+    }
+    return `[${entries.join(",")}]`;
   }
 
-  /** Gives each line of a response to its call. */
+  /** Delivers each line of the response to a batch, as soon as it arrives. */
   private async readResults(response: globalThis.Response): Promise<void> {
     const reader = response.body?.getReader();
+    if (reader === undefined) return;
     const decoder = new TextDecoder();
-    let rest = "";
-    for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
+    let partialLine = "";
+    for (;;) {
+      const chunk = await reader.read();
+      if (chunk.done) return;
       const lines = decoder.decode(chunk.value, { stream: true }).split("\n");
-      lines[0] = rest + lines[0];
-      rest = lines.pop() ?? "";
-      for (const line of lines) {
-        // `JSON.parse` would round the large numbers of the body.
-        const head = /^{"call":(\d+),"status":(\d+),(?:"index":"(\d+)",)?.*?"body":/.exec(line);
-        const call = this.calls[Number(head?.[1])];
-        if (head === null || call === undefined) continue;
-        const status = Number(head[2]);
-        const text = line.slice(head[0].length, -1);
-        if (status === 200) this.deliver(call, { text, index: Number(head[3]) });
-        else this.deliver(call, { error: failureOf(status, text) });
-      }
-      if (this.unanswered.size > 0) this.expectAnswer();
+      lines[0] = partialLine + lines[0];
+      partialLine = lines.pop() ?? "";
+      for (const line of lines) this.deliverLine(line);
+      if (this.unanswered.size > 0) this.restartOverdueTimer();
     }
+  }
+
+  private deliverLine(line: string): void {
+    const match = RESULT_HEAD.exec(line);
+    if (match === null) return;
+    const [head, position, statusDigits, index] = match;
+    const call = this.calls[Number(position)];
+    if (call === undefined) return;
+    const status = Number(statusDigits);
+    // The result reaches up to the closing brace of the line.
+    const text = line.slice(head.length, -1);
+    if (status === 200) this.deliver(call, { text, index: Number(index) });
+    else this.deliver(call, { error: errorOfLine(status, text) });
   }
 }
 
-/** Decoding the fields of an error can fail too, and must not end the other calls. */
-function failureOf(status: number, text: string): unknown {
+/** Never throws. Decoding the fields of an error can fail, and that must not end the other calls. */
+function errorOfLine(status: number, text: string): unknown {
   try {
-    return problem(status, text);
+    return readErrorResponse(status, text);
   } catch (error) {
     return error;
   }

@@ -1,10 +1,19 @@
 /// <reference lib="es2020" />
 
-// The class that each generated client extends, and its options.
+// The class `Quorate`, which each generated client extends, and the options that programs pass to it.
+//
+// A generated method only calls `call`, `ask`, `$live` or `$work` with these arguments:
+//
+// - `path` is `/NAME` for a named command or query. It is empty if `content` is the whole payload.
+// - `content` has the arguments, or is `undefined` if the function has none.
+// - `returns` names the variant of the response or answer that holds the result, if there is one.
+//
+// `C` is the type of the module's commands, and `N` is that of its requests to clients.
 
 import type { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
 import {
+  ONLY_PARTITION,
   type PartitionClient,
   partitionClients,
   partitionNeeded,
@@ -12,7 +21,7 @@ import {
   type QuoratePartitions,
   routeCall,
 } from "./partitions.ts";
-import { decode, encode, SHAPES, shapeOf, variantOf } from "./shapes.ts";
+import { decode, encode, resultShape, shapeOf, variantOf } from "./shapes.ts";
 import {
   JobWorker,
   type QuorateJobHandler,
@@ -22,7 +31,7 @@ import {
 
 /** Options of a call. */
 export interface Options {
-  /** Commands with the same key take effect once. Without a key, each call does. */
+  /** Idempotency key. Commands with the same key take effect once. Without a key, each call does. */
   key?: string;
   /** Time limit for the call and its retries, in milliseconds. By default 30 000. */
   timeout?: number;
@@ -48,30 +57,30 @@ interface QuorateLiveOptions {
   signal?: AbortSignal;
   /** Receives the errors after which an answer may still come. Without it, they end the loop. */
   onError?: (error: QuorateError) => void;
-  /** Is told when answers begin to arrive, and when they may be out of date. */
+  /** Is called when answers begin to arrive, and when they may be out of date. */
   onConnection?: (isConnected: boolean) => void;
   /**
-   * Time without a connection that is an error, in milliseconds. By default 30 000, and no limit
-   * with `onConnection`.
+   * Time without a connection after which there is an error, in milliseconds. By default 30 000, and
+   * no limit with `onConnection`.
    */
   timeout?: number;
 }
 
-/** The answers of a live query. It begins when the first one is asked for. */
+/** The answers of a live query. The query begins when the program asks for the first answer. */
 interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
-  /** The newest answer. It changes for the first 64 live queries of a client at the same moment. */
+  /** The newest answer. The first 64 live queries of a client all change at the same moment. */
   readonly latest: T | undefined;
 }
 
 /** Options of a client. */
 interface QuorateClientOptions {
   /**
-   * Token of the client, if the cluster has keys. For a user, a function that returns the present
+   * Token of the client, if the cluster has keys. For a user, a function that returns the current
    * token. It is called for each call, and with `true` if a node has refused the last token.
    * It returns `null` for a visitor.
    */
   token?: string | ((wasRefused: boolean) => string | null | Promise<string | null>);
-  /** With `false`, commands may take effect in another order than that of their calls. */
+  /** With `false`, commands may take effect in a different order from that of their calls. */
   ordered?: boolean;
   /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js 20.16. */
   ca?: string;
@@ -81,7 +90,7 @@ interface QuorateClientOptions {
 
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
-  // No method of a module has a `$` in its name.
+  // There is a client for each partition. The `$` avoids clashes with the methods of a module.
   private readonly $clients: readonly PartitionClient[];
 
   /**
@@ -99,12 +108,13 @@ export class Quorate<C, N> {
   session(capabilities: Record<string, string> = {}): this {
     const { link, live } = this.$only();
     const $clients = [{ link: link.fork(capabilities), live }];
+    // The result inherits the generated methods from this client.
     return Object.assign(Object.create(this), { $clients });
   }
 
   /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
   async closeSession(): Promise<void> {
-    await Promise.all(this.$clients.map(({ link }) => link.close()));
+    await Promise.all(this.$clients.map(({ link }) => link.session.close()));
   }
 
   /**
@@ -113,7 +123,7 @@ export class Quorate<C, N> {
    */
   stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
     const { link } = routeCall(this.$clients, "command", "", command);
-    return link.fork({}).requests(command, options, true);
+    return link.fork({}).session.requests(command, options, { closesAtEnd: true });
   }
 
   /**
@@ -122,16 +132,17 @@ export class Quorate<C, N> {
    * session lasts until it is closed or the program ends.
    */
   requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    return this.$only().link.requests(command, options, false);
+    return this.$only().link.session.requests(command, options, { closesAtEnd: false });
   }
 
-  /** Runs a command. `returns` is the variant of the response that holds the result. */
+  /** Runs a command. */
   protected async call<T>(
     path: string,
     content: unknown,
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
+    // Another process may have used the caller's idempotency key.
     const applied = options.key ? "unknown" : "no";
     const { link } = routeCall(this.$clients, "command", path, content, applied);
     return variantOf(await link.call(path, content, options), returns) as T;
@@ -148,16 +159,18 @@ export class Quorate<C, N> {
     return variantOf(await link.ask(path, content, options), returns) as T;
   }
 
-  /** Does the jobs of one kind. Without `hasResult`, the result of `handler` is not sent. */
+  /** Runs `handler` for the jobs of one kind. Its result is sent only with `hasResult`. */
   protected async $work(
     name: string,
     hasResult: boolean,
     handler: QuorateJobHandler<never, unknown>,
     options: QuorateWorkOptions = {},
   ): Promise<void> {
-    const quiet: typeof handler = async (payload, job) => void (await handler(payload, job));
+    const withoutResult: typeof handler = async (payload, job) => {
+      await handler(payload, job);
+    };
     const links = this.$clients.map(({ link }) => link);
-    const worker = new JobWorker(links, name, hasResult ? handler : quiet, options);
+    const worker = new JobWorker(links, name, hasResult ? handler : withoutResult, options);
     return options.signal ? worker.run(options.signal) : workUntilSignal(worker);
   }
 
@@ -168,10 +181,8 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: QuorateLiveOptions = {},
   ): QuorateLiveQuery<T> {
-    const name = JSON.stringify(decodeURIComponent(path.slice(1)));
-    const body = content === undefined ? undefined : encode(content, shapeOf(`query${path}`), "no");
-    const query = path === "" ? (body ?? "null") : body === undefined ? name : `{${name}:${body}}`;
-    const shape = SHAPES[`answer${path}`] ?? shapeOf("answer");
+    const query = wholeQuery(path, content);
+    const shape = resultShape("answer", path);
     const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
     const { live } = routeCall(this.$clients, "query", path, content);
     return live.subscribe(new LiveSubscription(query, read, options));
@@ -180,34 +191,48 @@ export class Quorate<C, N> {
   /** Returns a client for one partition, with the connections of this client. */
   protected $partition<T extends object>(Class: new (urls: string[]) => T, number: number): T {
     const client = this.$all()[number - 1];
-    if (client?.link.place === "") throw new RangeError("create the client with `{ partitions }`");
-    if (client !== undefined) return Object.assign(new Class([]), { $clients: [client] });
-    throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
+    if (client === undefined) {
+      throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
+    }
+    if (client.link.place === "") throw new RangeError("create the client with `{ partitions }`");
+    return Object.assign(new Class([]), { $clients: [client] });
   }
 
   protected $partitions<T extends object>(Class: new (urls: string[]) => T): T[] {
-    return this.$all().map((_, at) => this.$partition(Class, at + 1));
+    return this.$all().map((_, position) => this.$partition(Class, position + 1));
   }
 
+  /** Returns the number of the partition that has a partition key. */
   protected $numberOf(key: string | number | bigint): number {
-    const exact = typeof key === "number" ? encode(key, "integer", "no") : key;
-    if (!["string", "number", "bigint"].includes(typeof exact)) {
+    // `encode` refuses a `number` that may have been rounded.
+    const exactKey = typeof key === "number" ? encode(key, "integer", "no") : key;
+    if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");
     }
-    return partitionOfKey(exact, this.$all().length);
+    return partitionOfKey(exactKey, this.$all().length);
   }
 
-  /** The result of `partition` has no other partitions, so it must not pass for the whole service. */
+  /** Returns the clients of the whole service. Throws if this client was made for one partition. */
   private $all(): readonly PartitionClient[] {
-    const isWhole = this.$clients.length > 1 || ["", "1 of 1"].includes(this.$only().link.place);
-    if (isWhole) return this.$clients;
+    if (this.$clients.length > 1) return this.$clients;
+    const { place } = this.$only().link;
+    if (place === "" || place === ONLY_PARTITION) return this.$clients;
     throw new RangeError("this client has only one partition: use that of the whole service");
   }
 
+  /** Returns the client for a session. Throws if there are several partitions to choose from. */
   private $only(): PartitionClient {
     if (this.$clients.length > 1) throw partitionNeeded("a session has no key", this.$clients);
     return this.$clients[0] as PartitionClient;
   }
+}
+
+/** Returns the JSON of a query together with its name: `"name"` or `{"name":content}`. */
+function wholeQuery(path: string, content: unknown): string {
+  const body = content === undefined ? undefined : encode(content, shapeOf(`query${path}`), "no");
+  if (path === "") return body ?? "null";
+  const name = JSON.stringify(decodeURIComponent(path.slice(1)));
+  return body === undefined ? name : `{${name}:${body}}`;
 }
 
 export type { QuorateClientOptions, QuorateLiveOptions, QuorateLiveQuery, QuorateStreamOptions };

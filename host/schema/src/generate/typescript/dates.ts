@@ -1,10 +1,13 @@
-// Timestamps as dates. JSON has microseconds since 1970, and a `Date` has only milliseconds.
+// Converts timestamps to dates and back, for clients that were generated with `--dates`.
+//
+// In JSON, a timestamp is microseconds since 1970, but a `Date` has only milliseconds. So a date from
+// the module carries the rest in a further property, and loses nothing when it is sent back.
 
 import { QuorateError } from "./errors.ts";
 
 /** A time. Any `Date` will do. */
 type QuorateDate = Date & {
-  /** The rest below a millisecond, from 0 to 999, in a date from the module. It is sent back with it. */
+  /** In a date from the module, the rest below a millisecond, from 0 to 999. It is sent back too. */
   readonly microseconds?: number;
 };
 
@@ -12,6 +15,7 @@ function isInteger(value: unknown): value is bigint | number {
   return typeof value === "bigint" || Number.isSafeInteger(value);
 }
 
+/** `applied` is for the error, if the time is out of range. */
 function dateOf(micros: bigint | number, applied: QuorateError["applied"]): QuorateDate {
   const millis = Number(BigInt(micros) / BigInt(1000));
   const rest = Number(BigInt(micros) % BigInt(1000));
@@ -20,7 +24,7 @@ function dateOf(micros: bigint | number, applied: QuorateError["applied"]): Quor
     const message = `the time ${micros} is too late for a \`Date\`; \`--exact\` uses \`bigint\``;
     throw new QuorateError("large-number", message, applied);
   }
-  // A date that the program has changed is another time.
+  // If the program has changed the date, the old microseconds no longer belong to it.
   const get = () => (date.getTime() === millis ? rest : 0);
   return Object.defineProperty(date, "microseconds", { get });
 }

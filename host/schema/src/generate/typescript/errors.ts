@@ -1,8 +1,22 @@
-// Errors of calls, and failures of single attempts.
+// The two ways in which a call can go wrong.
+//
+// A call is repeated at one node after another, so it consists of *attempts*. An `AttemptFailure` ends
+// one attempt, and leaves the outcome of the call open. Programs never see it. A `QuorateError` ends
+// the whole call, and is thrown to the program.
+//
+// A node describes an error as a *problem*: a JSON object in the format of RFC 9457.
 
 import { decode, parse, shapeOf } from "./shapes.ts";
 
 const ADVICE = "; if the module has changed, run `quorate generate` again";
+/** The `type` of a node's problem is this prefix and a stable name. */
+const PROBLEM_PREFIX = "urn:quorate:";
+/** With these problems, the cluster has judged the command itself, so a repeat would fail too. */
+const FINAL_REFUSALS = ["application-error", "module-trapped", "key-used"];
+/** After these statuses, another attempt may succeed. */
+const RETRIED_STATUSES = [429, 502, 503, 504];
+/** With these statuses, a node refuses a request now that it may have accepted a moment ago. */
+const TEMPORARY_REFUSALS = [409, 429, 503];
 
 /** A call that failed. */
 export class QuorateError extends Error {
@@ -12,7 +26,7 @@ export class QuorateError extends Error {
   readonly applied: "yes" | "no" | "unknown";
   /** Error code of the module, if the module refused the call. */
   readonly code: number | undefined;
-  /** Milliseconds to wait, if the user was at a limit until the call's time ended. */
+  /** Milliseconds to wait, if the user was at a rate limit until the call timed out. */
   readonly retryAfter?: number;
 
   constructor(type: string, message: string, applied: "yes" | "no" | "unknown", code?: number) {
@@ -24,106 +38,166 @@ export class QuorateError extends Error {
   }
 }
 
-/** The classes of the module's named errors, by code. */
+/** The classes of the module's named errors, by code. The generated code fills this map. */
 const ERRORS = new Map<number | undefined, typeof QuorateError>();
 
-/** Returns the error with which a query fails. */
-function finalError(error: QuorateError | AttemptFailure): QuorateError {
-  return error instanceof QuorateError ? error : new QuorateError(error.type, error.message, "no");
-}
+/** A failure ends only this `attempt`, all attempts at this `node`, or the whole `call`. */
+type FailureScope = "attempt" | "node" | "call";
 
 /** A failed attempt that does not tell the outcome of the command. */
 class AttemptFailure {
+  /** The `type` of the `QuorateError`, if the call ends with this failure. */
   readonly type: string;
   readonly message: string;
-  /** Tells if the failure ends only this attempt, all attempts at this node, or the call. */
-  readonly scope: "attempt" | "node" | "call";
+  readonly scope: FailureScope;
+  /** True if this attempt has certainly not run the command. Earlier attempts may have. */
   readonly hadNoEffect: boolean;
   /** Milliseconds after which the same node may succeed. */
   retryAfter: number | undefined;
-  /** True if another token may succeed. */
+  /** The status of a response that does not come from a node, but from a proxy. */
+  proxyStatus: number | undefined;
+  /** True if a new token may succeed. */
   needsToken = false;
-  /** True if the client has waited long enough for this node. */
+  /** True if the client has stopped waiting for an answer. */
   isSilence = false;
 
-  constructor(type: string, message: string, scope: AttemptFailure["scope"], hadNoEffect: boolean) {
-    this.type = type;
-    this.message = message;
-    this.scope = scope;
-    this.hadNoEffect = hadNoEffect;
+  constructor(facts: { type: string; message: string; scope: FailureScope; hadNoEffect: boolean }) {
+    this.type = facts.type;
+    this.message = facts.message;
+    this.scope = facts.scope;
+    this.hadNoEffect = facts.hadNoEffect;
   }
 }
 
-/** Reads an error. Returns a `QuorateError` if it is the outcome of the command. */
-function problem(status: number, text: string, retryAfter?: string | null) {
-  const failure = readProblem(status, text);
+/** Returns the failure of an attempt that has certainly had no effect. */
+function harmlessFailure(type: string, message: string, scope: FailureScope): AttemptFailure {
+  return new AttemptFailure({ type, message, scope, hadNoEffect: true });
+}
+
+/** Returns the failure of an attempt that got no response. */
+function timeoutFailure(message: string, { wasSent }: { wasSent: boolean }): AttemptFailure {
+  return new AttemptFailure({ type: "timeout", message, scope: "attempt", hadNoEffect: !wasSent });
+}
+
+/** Returns the failure of an attempt whose node has been silent for too long. */
+function silenceFailure(url: string): AttemptFailure {
+  const failure = timeoutFailure(`${url} does not answer`, { wasSent: true });
+  failure.isSilence = true;
+  return failure;
+}
+
+/** Returns the error with which a query fails. */
+function queryError(error: QuorateError | AttemptFailure): QuorateError {
+  return error instanceof QuorateError ? error : new QuorateError(error.type, error.message, "no");
+}
+
+/**
+ * Reads a response whose status is not a success. Returns a `QuorateError` if the response is the
+ * outcome of the command. `retryAfter` is the header of that name, in seconds.
+ */
+function readErrorResponse(
+  status: number,
+  text: string,
+  retryAfter?: string | null,
+): QuorateError | AttemptFailure {
+  const problem = parseProblem(text);
+  const failure =
+    problem === undefined ? proxyFailure(status, text) : readProblem(status, problem, text);
   if (failure instanceof QuorateError) return failure;
   failure.needsToken = status === 401;
   if (status === 429) failure.retryAfter = 1000 * (Number(retryAfter) || 1);
+  // With 409, the command has come before its turn, and can be repeated at once.
   if (status === 409) failure.retryAfter = 0;
   return failure;
 }
 
-function readProblem(status: number, text: string): QuorateError | AttemptFailure {
-  const scope = [429, 502, 503, 504].includes(status) ? "attempt" : "call";
-  let body: Partial<Record<"type" | "title" | "detail" | "applied" | "attempt" | "code", unknown>>;
-  try {
-    body = JSON.parse(text) ?? {};
-  } catch {
-    body = {};
-  }
-  const { type, title, detail, applied, attempt, code } = body;
-  // A proxy may answer with any body.
-  if (typeof type !== "string" || !type.startsWith("urn:quorate:")) {
-    const isTooLarge = status === 413;
-    const message = `status ${status}: ${text}`;
-    return new AttemptFailure(isTooLarge ? "too-large" : "http", message, scope, isTooLarge);
-  }
-  const slug = type.slice("urn:quorate:".length);
-  const message = `${title}: ${detail}${/^(invalid-payload|unknown-)/.test(slug) ? ADVICE : ""}`;
-  // Only the module's own errors have a code.
-  const isRefused =
-    ["application-error", "module-trapped", "key-used"].includes(slug) || typeof code === "number";
-  if (applied === "yes" || (applied === "no" && isRefused)) {
-    const number = typeof code === "number" ? code : undefined;
-    const Named = ERRORS.get(number);
-    if (Named === undefined) return new QuorateError(slug, message, applied, number);
-    // Old nodes send no fields.
-    const { fields = {} } = parse(text) as { fields?: unknown };
-    return Object.assign(new Named(slug, message, applied, number), {
-      fields: decode(fields, shapeOf(`error/${number}`), applied),
-    });
-  }
-  // A browser or proxy may have sent the request before, and then a passing refusal proves nothing.
-  const isPassing = [409, 429, 503].includes(status);
-  const hadNoEffect = !isPassing && (applied === "no" || attempt === "not-applied");
-  return new AttemptFailure(
-    slug,
-    message,
-    slug === "out-of-order" ? "attempt" : scope,
-    hadNoEffect,
-  );
+/** The fields of a problem that a client uses. */
+interface NodeProblem {
+  type: string;
+  title?: unknown;
+  detail?: unknown;
+  applied?: unknown;
+  attempt?: unknown;
+  code?: unknown;
 }
 
-/** Reads an error of `fetch`. Only Node.js names its cause. */
+/** Returns `undefined` unless the body comes from a node. A proxy may answer with any body. */
+function parseProblem(text: string): NodeProblem | undefined {
+  try {
+    const body = JSON.parse(text);
+    const isOfNode = typeof body?.type === "string" && body.type.startsWith(PROBLEM_PREFIX);
+    return isOfNode ? body : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function proxyFailure(status: number, text: string): AttemptFailure {
+  const isTooLarge = status === 413;
+  const failure = new AttemptFailure({
+    type: isTooLarge ? "too-large" : "http",
+    message: `status ${status}: ${text}`,
+    scope: RETRIED_STATUSES.includes(status) ? "attempt" : "call",
+    hadNoEffect: isTooLarge,
+  });
+  failure.proxyStatus = status;
+  return failure;
+}
+
+/** `text` is the JSON of the `problem`. */
+function readProblem(
+  status: number,
+  problem: NodeProblem,
+  text: string,
+): QuorateError | AttemptFailure {
+  const { title, detail, applied, attempt } = problem;
+  const type = problem.type.slice(PROBLEM_PREFIX.length);
+  const mayBeOutdatedClient = type === "invalid-payload" || type.startsWith("unknown-");
+  const message = `${title}: ${detail}${mayBeOutdatedClient ? ADVICE : ""}`;
+
+  // Only the module's own errors have a code.
+  const code = typeof problem.code === "number" ? problem.code : undefined;
+  const isRefused = FINAL_REFUSALS.includes(type) || code !== undefined;
+  if (applied === "yes" || (applied === "no" && isRefused)) {
+    const namedError = ERRORS.get(code);
+    if (namedError === undefined) return new QuorateError(type, message, applied, code);
+    // The second parse keeps large integers exact. Old nodes send no fields.
+    const { fields = {} } = parse(text) as { fields?: unknown };
+    return Object.assign(new namedError(type, message, applied, code), {
+      fields: decode(fields, shapeOf(`error/${code}`), applied),
+    });
+  }
+
+  // A browser or proxy may have sent the request before. Then a temporary refusal proves nothing.
+  const saysNoEffect = applied === "no" || attempt === "not-applied";
+  const hadNoEffect = saysNoEffect && !TEMPORARY_REFUSALS.includes(status);
+  const isRetried = RETRIED_STATUSES.includes(status) || type === "out-of-order";
+  return new AttemptFailure({ type, message, scope: isRetried ? "attempt" : "call", hadNoEffect });
+}
+
+/** Reads an error of `fetch`. Only Node.js tells its cause. */
 function connectionFailure(url: string, error: unknown): AttemptFailure {
   const cause = (error as { cause?: unknown } | undefined)?.cause ?? error;
   const { code, syscall } = (cause ?? {}) as { code?: unknown; syscall?: unknown };
   if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/.test(String(code))) {
     const remedy = 'for the TLS of a node, pass `ca`, and perhaps `serverName: "node"`';
-    return new AttemptFailure("tls", `no TLS with ${url}: ${cause}; ${remedy}`, "node", true);
+    return harmlessFailure("tls", `no TLS with ${url}: ${cause}; ${remedy}`, "node");
   }
   if (code === "ERR_INVALID_URL") {
-    return new AttemptFailure("invalid-request", `\`${url}\` is not a URL`, "node", true);
+    return harmlessFailure("invalid-request", `\`${url}\` is not a URL`, "node");
   }
-  const isUnsent = code === "ECONNREFUSED" || syscall === "connect" || syscall === "getaddrinfo";
-  return new AttemptFailure("timeout", `${url} does not answer: ${cause}`, "attempt", isUnsent);
+  const neverConnected =
+    code === "ECONNREFUSED" || syscall === "connect" || syscall === "getaddrinfo";
+  return timeoutFailure(`${url} does not answer: ${cause}`, { wasSent: !neverConnected });
 }
 
-function silenceFailure(url: string): AttemptFailure {
-  const failure = new AttemptFailure("timeout", `${url} does not answer`, "attempt", false);
-  failure.isSilence = true;
-  return failure;
-}
-
-export { ADVICE, AttemptFailure, connectionFailure, finalError, problem, silenceFailure };
+export {
+  ADVICE,
+  AttemptFailure,
+  connectionFailure,
+  harmlessFailure,
+  queryError,
+  readErrorResponse,
+  silenceFailure,
+  timeoutFailure,
+};

@@ -1,8 +1,13 @@
-// A live list that consists of pages. Each page ends where the next one begins, so no row is lost or repeated.
+// A live list that grows page by page, as for endless scrolling.
 //
-// Each page is a live query. The list takes their answers only when all pages have one. If a page
-// has outgrown its answer, it is split, and the list is *changing*: it shows its old items until the
-// new pages have answered. An empty page joins the next one.
+// Each page is a live query for the rows between two cursors, `after` and `until`. A page ends exactly
+// where the next one begins. So when rows are inserted or deleted, none is lost or shown twice.
+//
+// An answer has a limited size, and its field `next` tells where it really ends. The pages adapt to
+// that: a page that has outgrown its answer is split in two, and an empty page joins the next one.
+//
+// The list is either *settled* or *changing*. It is changing while any page has no answer yet, for
+// example after a split. It then keeps showing its old items.
 
 import type { QuorateLiveQuery } from "./client.ts";
 import type { QuorateError } from "./errors.ts";
@@ -21,24 +26,28 @@ interface QuoratePagesState<T> {
   readonly loadMore: () => void;
 }
 
+/** `next` is the cursor at which the items end. There is none at the end of the list. */
 type PageAnswer<T> = { items: T[]; next?: string | null };
 type PageQuery<Args, T> = (args: Args) => QuorateLiveQuery<PageAnswer<T>>;
 type PageFilter<Args> = Omit<NonNullable<Args>, "after" | "until">;
-/** The arguments of a query without its cursors. */
+/**
+ * The arguments of a query without its cursors, as a parameter list. They are optional if the query has
+ * no other required field. For a query without cursors, the compiler's error shows the last name.
+ */
 type PageArguments<Args, Other = never> = "after" | "until" extends keyof NonNullable<Args>
   ? Record<never, never> extends PageFilter<Args>
     ? [args?: PageFilter<Args> | Other]
     : [args: PageFilter<Args> | Other]
   : [theQueryNeedsAfterAndUntil: never];
 
-/** The rows behind `after`, up to `until`. Only the last page of a list may lack an end. */
+/** The rows after `after`, up to `until`. Only the last page of a list may have no `until`. */
 interface LivePage {
   after: string | undefined;
   until: string | undefined;
   subscription: LiveSubscription;
 }
 
-/** A list with this many pages gets further ones at its end only through `loadMore`. */
+/** A list with this many pages no longer grows at its end by itself, but only through `loadMore`. */
 const PAGES_UNASKED_MAX = 32;
 const NO_PAGES: QuoratePagesState<never> = {
   items: [],
@@ -49,81 +58,123 @@ const NO_PAGES: QuoratePagesState<never> = {
   loadMore() {},
 };
 
+/** The store behind a list. */
+interface PageOwner {
+  /** Begins the live query for a page. */
+  follow(after: string | undefined, until: string | undefined): LiveSubscription;
+  /** Ends the live query of a page. */
+  leave(subscription: LiveSubscription): void;
+  onChange(): void;
+}
+
 class LivePages<T> {
-  /** True while `items` is older than the answers, because a page has none yet. */
+  /** True while `items` is older than the answers, because a page has no answer yet. */
   isChanging = true;
-  private readonly follow: (after?: string, until?: string) => LiveSubscription;
-  private readonly leave: (subscription: LiveSubscription) => void;
-  private readonly onChange: () => void;
+  private readonly owner: PageOwner;
   private pages: LivePage[];
   private items: readonly T[] = NO_PAGES.items;
   private isLoading = true;
   private isDone = false;
 
-  constructor(follow: LivePages<T>["follow"], leave: LivePages<T>["leave"], onChange: () => void) {
-    this.follow = follow;
-    this.leave = leave;
-    this.onChange = onChange;
-    this.pages = [this.open()];
+  constructor(owner: PageOwner) {
+    this.owner = owner;
+    this.pages = [this.openPage(undefined, undefined)];
   }
 
-  /** Takes the newest answers, and adapts the pages to them. */
+  /** Takes the newest answers, adapts the pages to them, and returns the state of the list. */
   read(): QuoratePagesState<T> {
     const subscriptions = this.pages.map((page) => page.subscription);
-    const error = subscriptions.find((it) => it.error !== undefined)?.error;
-    const isStale = subscriptions.some((it) => it.isConnected === false);
-    const answers = subscriptions.map((it) => it.latest as PageAnswer<T> | undefined);
-    this.isChanging = error === undefined;
-    if (answers.every((answer) => answer !== undefined)) this.take(answers as PageAnswer<T>[]);
-    // The module has refused a page. The user may have lost the right to see the others.
-    else if (subscriptions.some((it) => it.error && it.isConnected)) this.items = NO_PAGES.items;
+    const failed = subscriptions.filter((subscription) => subscription.error !== undefined);
+    const error = failed[0]?.error;
+    const isStale = subscriptions.some((subscription) => subscription.isConnected === false);
+    const answers = subscriptions.map((subscription) => subscription.latest);
+
+    if (!answers.includes(undefined)) {
+      this.takeAnswers(answers as PageAnswer<T>[]);
+    } else {
+      // After an error, nobody should wait for the missing answer.
+      this.isChanging = error === undefined;
+      // If the module has refused one page, the user may have lost the right to see the others too.
+      const isRefused = failed.some((subscription) => subscription.isConnected);
+      if (isRefused) this.items = NO_PAGES.items;
+    }
     const { items, isDone, loadMore } = this;
-    return { items, error, isStale, isLoading: this.isLoading && !error, isDone, loadMore };
+    const isLoading = this.isLoading && error === undefined;
+    return { items, error, isStale, isLoading, isDone, loadMore };
   }
 
   stop(): void {
-    for (const page of this.pages.splice(0)) this.leave(page.subscription);
+    const { pages } = this;
+    this.pages = [];
+    for (const page of pages) this.owner.leave(page.subscription);
   }
 
   private readonly loadMore = (): void => {
     const end = this.pages[this.pages.length - 1]?.until;
+    // A last page without an end is still loading, or reaches the end of the list.
     if (end === undefined) return;
-    this.pages.push(this.open(end));
+    this.pages.push(this.openPage(end, undefined));
     this.isLoading = true;
-    this.onChange();
+    this.owner.onChange();
   };
 
-  private open(after?: string, until?: string): LivePage {
-    return { after, until, subscription: this.follow(after, until) };
+  private openPage(after: string | undefined, until: string | undefined): LivePage {
+    return { after, until, subscription: this.owner.follow(after, until) };
   }
 
-  private take(answers: PageAnswer<T>[]): void {
-    const old = this.pages;
-    const ends: (string | undefined)[] = [];
-    this.isChanging = false;
-    for (const [at, { items, next }] of answers.entries()) {
-      const [end, until] = [next ?? undefined, old[at]?.until];
-      // An empty page joins the next one.
-      if (items.length > 0 || at === answers.length - 1) ends.push(end);
-      // A list that has reached its end keeps all its items.
-      const staysDone = this.isDone && old.length < PAGES_UNASKED_MAX;
-      if (end === until || (until === undefined && !staysDone)) continue;
-      // The page has grown too large, and its answer has only the first part.
-      ends.push(until);
-      this.isChanging = true;
-    }
-    this.pages = ends.map((until, at) => {
-      const after = ends[at - 1];
-      return old.find((it) => it.after === after && it.until === until) ?? this.open(after, until);
-    });
-    for (const page of old) if (!this.pages.includes(page)) this.leave(page.subscription);
-    if (this.isChanging) return;
+  /** `answers` has one answer for each page. */
+  private takeAnswers(answers: PageAnswer<T>[]): void {
+    const { ends, hasSplit } = this.choosePageEnds(answers);
+    this.isChanging = hasSplit;
+    this.replacePages(ends);
+    // The answer of a page that was split lacks some rows.
+    if (hasSplit) return;
+
     const items = answers.flatMap((answer) => answer.items);
-    const isEqual =
-      items.length === this.items.length && items.every((it, at) => it === this.items[at]);
-    if (!isEqual) this.items = items;
+    const isUnchanged =
+      items.length === this.items.length &&
+      items.every((item, position) => item === this.items[position]);
+    // Keeping the same array spares the user interface a render.
+    if (!isUnchanged) this.items = items;
     this.isLoading = false;
     this.isDone = ends[ends.length - 1] === undefined;
+  }
+
+  /** Returns the `until` of each page that the list needs for these answers. */
+  private choosePageEnds(answers: PageAnswer<T>[]) {
+    // A list that has reached its end keeps showing all rows, also if there are more by now.
+    const followsEnd = this.isDone && this.pages.length < PAGES_UNASKED_MAX;
+    const ends: (string | undefined)[] = [];
+    let hasSplit = false;
+    for (const [position, answer] of answers.entries()) {
+      const pageEnd = this.pages[position]?.until;
+      const answerEnd = answer.next ?? undefined;
+      const isLastPage = position === answers.length - 1;
+      // An empty page gets no end of its own, so it joins the next page.
+      if (answer.items.length > 0 || isLastPage) ends.push(answerEnd);
+
+      // If the answer ends before its page, a further page covers the rest. But for a page without an
+      // end, the rest is usually left to `loadMore`.
+      const needsRest = answerEnd !== pageEnd && (pageEnd !== undefined || followsEnd);
+      if (needsRest) {
+        ends.push(pageEnd);
+        hasSplit = true;
+      }
+    }
+    return { ends, hasSplit };
+  }
+
+  /** Keeps the pages whose cursors stay the same, and opens and ends the others. */
+  private replacePages(ends: (string | undefined)[]): void {
+    const oldPages = this.pages;
+    this.pages = ends.map((until, position) => {
+      const after = ends[position - 1];
+      const kept = oldPages.find((page) => page.after === after && page.until === until);
+      return kept ?? this.openPage(after, until);
+    });
+    for (const page of oldPages) {
+      if (!this.pages.includes(page)) this.owner.leave(page.subscription);
+    }
   }
 }
 

@@ -1,56 +1,51 @@
-// Keeps up to 64 live queries connected, through one request after the other.
+// Keeps up to 64 live queries connected, through one request after another (`live-request.ts`).
 //
-// A stream is in one of three states:
+// A stream runs this loop, until its last query has ended:
 //
-// - *Opening*: its request waits for the first answers.
-// - *Following*: the request has answered, and brings changes.
-// - *Backoff*: the request has failed, and the next one goes to the next node.
+// 1. It sends a request with its current queries, and follows that request until it ends.
+// 2. If the request was only outdated, because the queries have changed, the next one follows at once.
+// 3. If the request has failed, the stream tells its subscriptions, waits for a backoff, and tries the
+//    next node. A change of the queries cuts the backoff short.
 //
-// A request cannot change its queries. So a change makes it *outdated*, and it is replaced, but only
-// once it has answered. Otherwise queries that begin faster than a round trip would keep all others
-// from their answers.
-//
-// A node refuses a whole request for one query that is too large or too slow. The queries that no
-// request has answered yet are then *suspects*. Each further request has only half of them, until a
-// single one is left, and that query fails.
+// A node refuses a whole request if one of its queries is too large or too slow, and does not say
+// which. `CulpritSearch` finds that query, so that it fails alone.
 
-import { sleep } from "./platform.ts";
-import { AttemptFailure, connectionFailure, finalError, problem, QuorateError } from "./errors.ts";
+import { type AttemptFailure, harmlessFailure, queryError } from "./errors.ts";
 import type { LiveConnection, LiveSubscription } from "./live.ts";
-import { isObject, parse } from "./shapes.ts";
-import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+import { LiveRequest, type LiveRequestEnd } from "./live-request.ts";
+import { sleep } from "./platform.ts";
 
 const STREAM_QUERIES_MAX = 64;
-/** Longest backoff before live queries try the next node, in milliseconds. */
+/** The limit for the backoff doubles with each failure, between these numbers of milliseconds. */
+const LIVE_BACKOFF_MIN = 250;
 const LIVE_BACKOFF_MAX = 5_000;
-/** Time for which the event of a command may follow its response, in milliseconds. */
-const EVENT_TIME = 100;
+/** A request that has worked for longer than this resets the backoff, in milliseconds. */
+const STABLE_TIME = 1_000;
+/** Time for which the event of a command may lag behind its response, in milliseconds. */
+const EVENT_LAG_MAX = 100;
 /** Refusals of a whole request that a single query can cause. */
-const QUERY_FAILURE = /^(too-slow|too-large|invalid-request)/;
+const QUERY_REFUSALS = ["too-slow", "too-large", "invalid-request"];
 
 class LiveStream {
-  /** The subscriptions by the JSON of their query. The stream ends with the last one. */
+  /** The subscriptions, by the JSON of their query. */
   readonly queries = new Map<string, Set<LiveSubscription>>();
   private readonly connection: LiveConnection;
-  /** Ends the present request, or the backoff. */
-  private abort = new AbortController();
-  /** True while a request waits for its first answers. */
-  private isOpening = false;
-  /** True if the present request must be replaced. */
-  private isOutdated = false;
-  /** True if the last request has ended because its token expired. */
-  private isExpired = false;
-  /** The queries of the last request that was answered. */
-  private accepted = new Set<string>();
-  /** Limit for the other queries in a request. It halves until the cause of a refusal is found. */
-  private suspectsMax = Infinity;
+  private readonly search = new CulpritSearch();
+  /** The newest request. It may have ended. */
+  private request: LiveRequest | undefined;
+  /** Cuts the current backoff short. */
+  private backoff = new AbortController();
+  /** Number of failed requests in a row. */
+  private failures = 0;
   /** Number of requests in a row whose node did not respond in time. */
   private silences = 0;
-  /** Number of the present request. */
-  private request = 0;
+  /** Number of nodes in a row that cannot serve this stream at all. */
+  private unusableNodes = 0;
+  /** True if the last request has ended because its token expired. */
+  private needsNewToken = false;
   /** Log index of the newest answers. */
   private index = 0;
-  /** Each of these is told of every event, and of a lost connection. */
+  /** Each of these is called after every event, and when the connection is lost. */
   private readonly waiters = new Set<(isConnected: boolean) => void>();
 
   constructor(connection: LiveConnection, first: LiveSubscription) {
@@ -59,33 +54,42 @@ class LiveStream {
     void this.run();
   }
 
-  /** An equal query needs a new request too, because a first answer must be linearizable. */
   add(subscription: LiveSubscription): void {
-    const equal = this.queries.get(subscription.query) ?? new Set();
-    this.queries.set(subscription.query, equal.add(subscription));
-    this.renew();
+    const subscriptions = this.queries.get(subscription.query) ?? new Set();
+    subscriptions.add(subscription);
+    this.queries.set(subscription.query, subscriptions);
+    // Even a query that the stream already has needs a new request, because the first answer of a
+    // subscription must be linearizable.
+    this.replaceRequest();
   }
 
   remove(subscription: LiveSubscription): void {
-    const equal = this.queries.get(subscription.query);
-    if (!equal?.delete(subscription) || equal.size > 0) return;
+    const subscriptions = this.queries.get(subscription.query);
+    if (!subscriptions?.has(subscription)) return;
+    subscriptions.delete(subscription);
+    if (subscriptions.size > 0) return;
     this.queries.delete(subscription.query);
-    this.renew();
-    if (this.queries.size === 0) this.tell(false);
+    this.replaceRequest();
+    if (this.queries.size === 0) this.notifyWaiters({ isConnected: false });
   }
 
   /**
-   * Waits until the answers include a command that has succeeded at the log index `index`. Returns false if
-   * the connection fails first. A command that changes no answer has no event, so then a new request tells:
-   * its first answers are linearizable.
+   * Waits until the answers include a command that has succeeded at the log index `index`. Returns
+   * false if the connection fails first.
+   *
+   * A command that changes no answer causes no event. So if no event comes soon, the stream sends a new
+   * request. Its first answers are linearizable, and therefore include the command.
    */
-  include(index: number): Promise<boolean> {
+  waitForIndex(index: number): Promise<boolean> {
     if (this.index >= index) return Promise.resolve(true);
-    const { request } = this;
-    const timer = setTimeout(() => this.request === request && this.renew(), EVENT_TIME);
+    const oldRequest = this.request;
+    const timer = setTimeout(() => {
+      if (this.request === oldRequest) this.replaceRequest();
+    }, EVENT_LAG_MAX);
     return new Promise((resolve) => {
       const waiter = (isConnected: boolean) => {
-        if (isConnected && this.index < index && this.request === request) return;
+        const isIncluded = this.index >= index || this.request !== oldRequest;
+        if (isConnected && !isIncluded) return;
         clearTimeout(timer);
         this.waiters.delete(waiter);
         resolve(isConnected);
@@ -94,147 +98,191 @@ class LiveStream {
     });
   }
 
-  private tell(isConnected: boolean): void {
+  private notifyWaiters({ isConnected }: { isConnected: boolean }): void {
     for (const waiter of this.waiters) waiter(isConnected);
   }
 
-  private renew(): void {
-    this.isOutdated = true;
-    if (!this.isOpening || this.queries.size === 0) this.abort.abort();
+  /** Makes the loop send a new request soon, or end if no query is left. */
+  private replaceRequest(): void {
+    this.backoff.abort();
+    if (this.queries.size === 0) this.request?.cancel();
+    else this.request?.markOutdated();
   }
 
-  private subscriptions(queries: Iterable<string> = this.queries.keys()): LiveSubscription[] {
-    return [...queries].flatMap((query) => [...(this.queries.get(query) ?? [])]);
+  private subscriptionsOf(queries: Iterable<string>): LiveSubscription[] {
+    const subscriptions: LiveSubscription[] = [];
+    for (const query of queries) {
+      for (const subscription of this.queries.get(query) ?? []) subscriptions.push(subscription);
+    }
+    return subscriptions;
   }
 
   private async run(): Promise<void> {
-    const { connection } = this;
-    const { urls } = connection.link;
-    let failures = 0;
-    let unusable = 0;
     for (;;) {
-      // Queries that begin or end together need only one new request.
+      // After this pause, queries that begin or end together need only one new request.
       await sleep(0, undefined);
       if (this.queries.size === 0) return;
-      const { node } = connection;
-      const began = Date.now();
-      const untried = [...this.queries.keys()].filter((query) => !this.accepted.has(query));
-      const suspects = untried.splice(0, this.suspectsMax);
-      const queries = [...this.accepted].filter((it) => this.queries.has(it)).concat(suspects);
-      const waiting = new AttemptFailure("timeout", "another query is refused", "attempt", true);
-      for (const it of this.subscriptions(untried)) it.disconnected(waiting, began);
-      const { failure, heard } = await this.serve(urls[node % urls.length] ?? "", queries);
-      if (heard !== undefined) unusable = 0;
-      // A request that fails right after its first answers does not reset the backoff.
-      if (failure === undefined || (heard ?? began) - began > 1000) failures = 0;
-      if (failure === undefined) continue;
-      if (failure.scope !== "node" && QUERY_FAILURE.test(`${failure.type} ${failure.message}`)) {
-        this.narrow(heard === undefined && suspects.length > 0 ? suspects : queries, failure);
-        if (heard === undefined) continue;
-      } else if (failure.scope === "node" && ++unusable >= urls.length) {
-        for (const it of this.subscriptions()) connection.remove(it, finalError(failure));
-      } else if (this.isExpired && failures === 0) {
-        failures += 1;
-        continue;
-      } else {
-        connection.node = node + 1;
-        for (const it of this.subscriptions()) it.disconnected(failure, heard ?? began);
-        this.tell(false);
-      }
+
+      const { node } = this.connection;
+      const sentAt = Date.now();
+      const choice = this.search.choose([...this.queries.keys()]);
+      const leftOut = harmlessFailure("timeout", "another query is refused", "attempt");
+      this.reportDisconnected(choice.postponed, leftOut, sentAt);
+
+      const end = await this.send(node, choice.sent);
+      this.learnFrom(end, choice, sentAt);
+      if (end.failure === undefined) continue;
+
+      const next = this.handleFailure(end.failure, { node, sentAt, choice, end });
+      if (next === "retry") continue;
       if (this.queries.size === 0) return;
-      failures += 1;
-      this.abort = new AbortController();
-      // The clients of a node that has failed must not all arrive at the next one together.
-      const backoff = Math.min(250 * 2 ** failures, LIVE_BACKOFF_MAX);
-      await sleep(Math.random() * backoff, this.abort.signal);
+      await this.backOff();
     }
   }
 
-  /** Ends the query that has caused a refusal, or prepares a request with half of the suspects. */
-  private narrow(suspects: string[], failure: AttemptFailure): void {
+  private send(node: number, queries: string[]): Promise<LiveRequestEnd> {
+    const { link } = this.connection;
+    // Later subscriptions get nothing from this request. They may belong to a different user.
+    const requested = queries.map((query) => {
+      return { query, subscriptions: this.subscriptionsOf([query]) };
+    });
+    this.request = new LiveRequest(this.connection, link.urlOf(node), requested, {
+      responseTime: link.openingTime(this.silences),
+      needsNewToken: this.needsNewToken,
+      onAnswers: (index) => {
+        this.index = index;
+        this.notifyWaiters({ isConnected: true });
+      },
+    });
+    if (queries.length < this.queries.size) this.request.markOutdated();
+    return this.request.run();
+  }
+
+  /** Updates the counters after any request, whether or not it has failed. */
+  private learnFrom(end: LiveRequestEnd, choice: QueryChoice, sentAt: number): void {
+    this.needsNewToken = end.hasTokenExpired;
+    if (end.wasSilent) this.silences += 1;
+    if (end.failure === undefined) this.failures = 0;
+    if (end.lastHeard === undefined) return;
+
+    this.silences = 0;
+    this.unusableNodes = 0;
+    this.search.accept(choice.sent);
+    if (end.wasUpToDate) this.search.finish();
+    // A request that fails right after its first answers does not reset the backoff.
+    if (end.lastHeard - sentAt > STABLE_TIME) this.failures = 0;
+  }
+
+  /** Tells if the next request follows at once, or after a backoff. */
+  private handleFailure(failure: AttemptFailure, request: EndedRequest): "retry" | "backoff" {
+    const { node, sentAt, choice, end } = request;
+    const hasAnswered = end.lastHeard !== undefined;
+
+    if (failure.scope === "node") {
+      this.unusableNodes += 1;
+      if (this.unusableNodes >= this.connection.link.urls.length) {
+        this.fail(this.queries.keys(), failure);
+        return "backoff";
+      }
+    } else if (QUERY_REFUSALS.includes(failure.type)) {
+      // If the node has refused the request at once, a new query is the likely cause. If it has
+      // answered first, any query may have become too slow since.
+      const blamesNewQueries = !hasAnswered && choice.untried.length > 0;
+      const culprit = this.search.narrow(blamesNewQueries ? choice.untried : choice.sent);
+      if (culprit !== undefined) this.fail([culprit], failure);
+      return hasAnswered ? "backoff" : "retry";
+    }
+
+    // An expired token is routine, so the subscriptions do not learn of it unless it happens again.
+    if (end.hasTokenExpired && this.failures === 0) {
+      this.failures += 1;
+      return "retry";
+    }
+
+    this.connection.node = node + 1;
+    this.reportDisconnected(this.queries.keys(), failure, end.lastHeard ?? sentAt);
+    this.notifyWaiters({ isConnected: false });
+    return "backoff";
+  }
+
+  private reportDisconnected(queries: Iterable<string>, failure: AttemptFailure, since: number) {
+    for (const subscription of this.subscriptionsOf(queries)) {
+      subscription.disconnected(failure, since);
+    }
+  }
+
+  /** Ends the subscriptions of these queries with an error. */
+  private fail(queries: Iterable<string>, failure: AttemptFailure): void {
+    for (const subscription of this.subscriptionsOf(queries)) {
+      this.connection.remove(subscription, queryError(failure));
+    }
+  }
+
+  private backOff(): Promise<void> {
+    this.failures += 1;
+    this.backoff = new AbortController();
+    const limit = Math.min(LIVE_BACKOFF_MIN * 2 ** this.failures, LIVE_BACKOFF_MAX);
+    // The time is random, so that the clients of a failed node do not reach the next one together.
+    return sleep(Math.random() * limit, this.backoff.signal);
+  }
+}
+
+/** What a stream knows about a request that has ended. */
+interface EndedRequest {
+  readonly node: number;
+  readonly sentAt: number;
+  readonly choice: QueryChoice;
+  readonly end: LiveRequestEnd;
+}
+
+/** The queries of a stream, divided for its next request. */
+interface QueryChoice {
+  /** All queries of the request. */
+  readonly sent: string[];
+  /** The sent queries that no node has accepted yet. */
+  readonly untried: string[];
+  /** The queries that must wait for a later request. */
+  readonly postponed: string[];
+}
+
+/**
+ * Finds the query for which a node refuses a whole request, by bisection.
+ *
+ * A query is *accepted* once a request with it has been answered. After a refusal, each request has
+ * the accepted queries and only half of the suspects. If that request is answered, its suspects are
+ * accepted too. If it is refused, they are halved again, until one is left.
+ */
+class CulpritSearch {
+  private accepted = new Set<string>();
+  /** Most queries in a request that are not accepted. There is no limit outside a search. */
+  private untriedMax = Infinity;
+
+  choose(queries: string[]): QueryChoice {
+    const accepted = [...this.accepted].filter((query) => queries.includes(query));
+    const others = queries.filter((query) => !this.accepted.has(query));
+    const untried = others.slice(0, this.untriedMax);
+    const postponed = others.slice(untried.length);
+    return { sent: [...accepted, ...untried], untried, postponed };
+  }
+
+  /** Notes that a request with these queries has been answered. */
+  accept(queries: string[]): void {
+    this.accepted = new Set(queries);
+  }
+
+  /** Notes that one of the `suspects` has caused a refusal. Returns the culprit, once it is known. */
+  narrow(suspects: string[]): string | undefined {
     for (const query of suspects) this.accepted.delete(query);
-    this.suspectsMax = suspects.length > 1 ? Math.ceil(suspects.length / 2) : Infinity;
-    if (suspects.length > 1) return;
-    for (const it of this.subscriptions(suspects)) this.connection.remove(it, finalError(failure));
-  }
-
-  /**
-   * Reads one request. Returns its failure, unless it was replaced. After answers, also returns the time
-   * at which the node was last heard.
-   */
-  private async serve(url: string, queries: string[]) {
-    const { connection, isExpired } = this;
-    // Later subscriptions get nothing from this request. They may be those of another user.
-    const readers = queries.map((query) => this.subscriptions([query]));
-    const body = `{${queries.map((query, at) => `"${at}":${query}`)}}`;
-    const shown = connection.index;
-    const abort = new AbortController();
-    const replacement = new AbortController();
-    replacement.signal.addEventListener("abort", () => abort.abort());
-    const answerTimer = setTimeout(() => abort.abort(), SILENCE_MAX);
-    const giveUp = () => {
-      this.silences += 1;
-      abort.abort();
-    };
-    const responseTimer = setTimeout(giveUp, connection.link.openingTime(this.silences));
-    this.abort = replacement;
-    this.request += 1;
-    this.isOpening = true;
-    this.isOutdated = queries.length < this.queries.size;
-    this.isExpired = false;
-    let failure = new AttemptFailure("timeout", `the stream of ${url} has ended`, "attempt", true);
-    let socket: EventSocket | undefined;
-    try {
-      socket = await connection.link.openLive(url, body, abort, isExpired);
-      clearTimeout(responseTimer);
-      for await (const { id, type, data } of serverSentEvents(socket)) {
-        if (replacement.signal.aborted) break;
-        if (type === "end") throw this.reasonOfEnd(data);
-        if (type !== "") continue;
-        if (Number(id) < shown) {
-          const message = `${url} has older data than was shown; the cluster may have been restored`;
-          throw new AttemptFailure("older-data", message, "node", true);
-        }
-        this.deliver(Number(id), parse(data), readers);
-        if (!this.isOpening) continue;
-        clearTimeout(answerTimer);
-        this.silences = 0;
-        this.isOpening = false;
-        this.accepted = new Set(queries);
-        if (this.isOutdated) replacement.abort();
-        else this.suspectsMax = Infinity;
-      }
-    } catch (error) {
-      if (error instanceof QuorateError) {
-        failure = new AttemptFailure(error.type, error.message, "call", true);
-      } else failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
+    if (suspects.length > 1) {
+      this.untriedMax = Math.ceil(suspects.length / 2);
+      return undefined;
     }
-    clearTimeout(answerTimer);
-    clearTimeout(responseTimer);
-    abort.abort();
-    const heard = this.isOpening ? undefined : socket?.heard;
-    this.isOpening = false;
-    return { failure: replacement.signal.aborted ? undefined : failure, heard };
+    this.finish();
+    return suspects[0];
   }
 
-  /** Gives all answers of an event to their subscriptions, before any loop goes on. */
-  private deliver(index: number, results: unknown, readers: LiveSubscription[][]): void {
-    this.connection.index = Math.max(this.connection.index, index);
-    for (const [at, result] of Object.entries(isObject(results) ? results : {})) {
-      for (const reader of readers[Number(at)] ?? []) {
-        if (isObject(result) && reader.ending === undefined) reader.receive(result);
-      }
-    }
-    this.index = index;
-    this.tell(true);
-  }
-
-  private reasonOfEnd(data: string): AttemptFailure {
-    const status = Number((parse(data) as { status?: unknown } | null)?.status);
-    const { type, message } = problem(status, data);
-    this.isExpired = status === 401;
-    const scope = this.isExpired || status >= 500 ? "attempt" : "call";
-    return new AttemptFailure(type, message, scope, true);
+  finish(): void {
+    this.untriedMax = Infinity;
   }
 }
 

@@ -1,40 +1,47 @@
-// Live queries: their loops, and their distribution over streams.
+// Live queries as the program sees them: a loop that gets a new answer whenever the answer changes.
 //
-// A subscription is connected or not, as its stream reports, until it ends. It holds at most one
-// unread result: a newer answer or error replaces it, so a slow loop never falls behind. A failed
-// connection becomes an error only if it is a refusal, or has lasted for the timeout.
+// Each loop has a `LiveSubscription`. A `LiveConnection` spreads the subscriptions of a client over
+// streams (`live-stream.ts`), which bring the answers.
+//
+// A subscription is *connected* or *disconnected*, as its stream reports, until it has *ended*. It
+// holds at most one unread result. A newer answer or error replaces that result, so a slow loop never
+// falls behind. A lost connection becomes an error only if a node has refused the stream, or if it has
+// lasted for the timeout.
 
 import type { QuorateLiveOptions, QuorateLiveQuery } from "./client.ts";
-import { type AttemptFailure, finalError, problem, QuorateError } from "./errors.ts";
+import { type AttemptFailure, QuorateError, queryError, readErrorResponse } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { LiveStream, STREAM_QUERIES_MAX } from "./live-stream.ts";
+import { beforeReturn } from "./platform.ts";
 import { TIMEOUT } from "./retries.ts";
 import { encode } from "./shapes.ts";
 
-/** A browser has six connections to a server, and a user has eight streams. */
+/** A browser has six connections to a server, and a node allows a user eight streams. */
 const LIVE_STREAMS_MAX = 4;
-/** Failures of a stream that mostly pass, such as those of a login provider or a proxy. */
-const PASSING_FAILURE = /^(no-token|http status (5|408|429))/;
 
 /** A live query, with the result that its loop has not taken yet. */
 class LiveSubscription {
   /** The query as JSON. */
   readonly query: string;
+  /** Turns the parsed JSON of an answer into the value for the program. */
   readonly read: (answer: unknown) => unknown;
   readonly options: QuorateLiveOptions;
+  /** The newest answer. */
   latest: unknown;
   /** The newest error, unless an answer has followed it. */
   error: QuorateError | undefined;
+  /** `undefined` until the first stream has answered or failed. */
   isConnected: boolean | undefined;
-  /** Has the error that ends the loop, if there is one. */
-  ending: { error: QuorateError | undefined } | undefined;
-  /** Is called after each change of the fields above. */
-  wake = () => {};
-  /** JSON of the newest result. A new connection may repeat it. */
-  private text = "";
+
+  hasEnded = false;
+  /** Is called after each change of the four fields above. */
+  onChange = () => {};
+  /** JSON of the newest result. A new connection may repeat it, which is not news. */
+  private latestJson = "";
   private unread: { answer: unknown } | QuorateError | undefined;
-  /** Time since which there is no connection. */
-  private waitsSince = 0;
+  /** Start of the timeout: the time of the disconnection, or of the last error about it. */
+  private waitingSince = 0;
+  private finalError: QuorateError | undefined;
 
   constructor(query: string, read: (answer: unknown) => unknown, options: QuorateLiveOptions) {
     this.query = query;
@@ -42,89 +49,114 @@ class LiveSubscription {
     this.options = options;
   }
 
-  /** Returns the newest answer whenever it is asked, and skips older ones. */
+  /** Returns the newest answer whenever the program asks for one, and skips older answers. */
   async *answers(): AsyncGenerator<unknown, void, void> {
-    while (this.ending === undefined) {
-      const { unread, options } = this;
+    while (!this.hasEnded) {
+      const { unread } = this;
       this.unread = undefined;
       if (unread === undefined) {
         await new Promise<void>((resolve) => {
-          this.wake = resolve;
+          this.onChange = resolve;
         });
-      } else if (!(unread instanceof QuorateError)) yield unread.answer;
-      else if (options.onError === undefined) throw unread;
-      else options.onError(unread);
+      } else if (unread instanceof QuorateError) {
+        if (this.options.onError === undefined) throw unread;
+        this.options.onError(unread);
+      } else {
+        yield unread.answer;
+      }
     }
-    if (this.ending.error !== undefined) throw this.ending.error;
+    if (this.finalError !== undefined) throw this.finalError;
   }
 
-  /** Takes this query's part of an event. */
+  /** Takes this query's part of an event: an answer, or the problem with which it was refused. */
   receive(result: { answer?: unknown; problem?: unknown }): void {
-    this.report(true);
-    const text = encode(result, "any", "no");
-    if (text === this.text) return;
-    this.text = text;
-    this.latest = this.error = undefined;
+    this.setConnected(true);
+    const json = encode(result, "any", "no");
+    if (json === this.latestJson) return;
+    this.latestJson = json;
+    this.latest = undefined;
+    this.error = undefined;
     try {
-      if (result.problem !== undefined) throw problem(0, encode(result.problem, "any", "no"));
+      // A problem inside an event has no status of HTTP.
+      const hasProblem = result.problem !== undefined;
+      if (hasProblem) throw readErrorResponse(0, encode(result.problem, "any", "no"));
       this.latest = this.read(result.answer);
     } catch (error) {
-      this.error = finalError(error as QuorateError | AttemptFailure);
+      this.error = queryError(error as QuorateError | AttemptFailure);
     }
     this.unread = this.error ?? { answer: this.latest };
-    this.wake();
+    this.onChange();
   }
 
   /** Notes that no stream has served this query since the time `since`. */
-  disconnected({ type, message, scope }: AttemptFailure, since: number): void {
-    if (this.isConnected !== false) this.waitsSince = since;
-    this.report(false);
-    const { onError, onConnection, timeout = onConnection ? Infinity : TIMEOUT } = this.options;
-    // With 429, the node may not have noticed yet that the last stream is closed.
-    const isRefusal = scope === "call" && type !== "too-many-requests";
-    // Without `onError`, an error ends the loop.
-    const isUrgent = onError !== undefined || !PASSING_FAILURE.test(`${type} ${message}`);
-    const isNews = isRefusal && isUrgent && type !== this.error?.type;
-    if (!isNews && Date.now() - this.waitsSince < timeout) return;
-    this.waitsSince = Date.now();
-    // The next answer is news after this error, even if it has not changed.
-    this.text = "";
-    this.unread = this.error = new QuorateError(isRefusal ? type : "timeout", message, "no");
-    this.wake();
+  disconnected(failure: AttemptFailure, since: number): void {
+    if (this.isConnected !== false) this.waitingSince = since;
+    this.setConnected(false);
+
+    // After `too-many-requests`, the node may just not have noticed that the last stream is closed.
+    const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
+    // Without `onError`, an error ends the loop. So a failure that may pass is not reported at once.
+    const isUrgent = this.options.onError !== undefined || !isLikelyToPass(failure);
+    const isNew = failure.type !== this.error?.type;
+    const isReportedAtOnce = isRefusal && isUrgent && isNew;
+    if (!isReportedAtOnce && Date.now() - this.waitingSince < this.timeout) return;
+
+    this.waitingSince = Date.now();
+    // After this error, the next answer is news even if it has not changed.
+    this.latestJson = "";
+    this.error = new QuorateError(isRefusal ? failure.type : "timeout", failure.message, "no");
+    this.unread = this.error;
+    this.onChange();
   }
 
+  /** Ends the loop, which throws `error` if there is one. */
   end(error?: QuorateError): void {
-    if (this.ending !== undefined) return;
-    if (error !== undefined) this.report(false);
-    this.ending = { error };
+    if (this.hasEnded) return;
+    if (error !== undefined) this.setConnected(false);
+    this.hasEnded = true;
+    this.finalError = error;
     this.error = error;
-    this.wake();
+    this.onChange();
   }
 
-  private report(isConnected: boolean): void {
+  /** A program that watches the connection itself gets no timeout by default. */
+  private get timeout(): number {
+    const { onConnection, timeout = onConnection ? Infinity : TIMEOUT } = this.options;
+    return timeout;
+  }
+
+  private setConnected(isConnected: boolean): void {
     if (isConnected === this.isConnected) return;
     this.isConnected = isConnected;
-    // An exception of the program must not reach the connection.
+    // The callback runs in a microtask, so that its exceptions cannot reach the stream.
     void Promise.resolve(isConnected).then(this.options.onConnection);
-    this.wake();
+    this.onChange();
   }
 }
 
-/** A subscription, and the connection that serves it. */
+/** Tells if a failure usually ends by itself, as those of a login provider or a proxy do. */
+function isLikelyToPass({ type, proxyStatus }: AttemptFailure): boolean {
+  if (type === "no-token") return true;
+  if (proxyStatus === undefined) return false;
+  const isServerError = proxyStatus >= 500 && proxyStatus <= 599;
+  return isServerError || proxyStatus === 408 || proxyStatus === 429;
+}
+
+/** A subscription, and the connection to the partition that serves it. */
 interface RoutedSubscription {
   readonly subscription: LiveSubscription;
   readonly live: LiveConnection;
 }
 
-/** The subscription behind each loop. */
+/** The subscription behind each loop. With it, a `QuorateStore` learns the query of a method. */
 const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
 
 /** The live queries of a client in one partition. They share one stream, unless it is full. */
 class LiveConnection {
   readonly link: ClusterLink;
-  /** Position in `urls` of the node that is asked next. */
+  /** The node that is asked next. */
   node = 0;
-  /** Log index of the newest answers. */
+  /** Log index of the newest answers. No later answer may be older. */
   index = 0;
   private streams: LiveStream[] = [];
 
@@ -132,9 +164,11 @@ class LiveConnection {
     this.link = link;
   }
 
+  /** Returns the loop of a subscription. The subscription begins when the loop does. */
   subscribe<T>(subscription: LiveSubscription): QuorateLiveQuery<T> {
     const { signal } = subscription.options;
     const stop = () => this.remove(subscription);
+
     async function* loop(connection: LiveConnection): AsyncGenerator<unknown, void, void> {
       if (signal?.aborted) return;
       signal?.addEventListener("abort", stop);
@@ -146,24 +180,21 @@ class LiveConnection {
         stop();
       }
     }
-    const generator = loop(this);
-    const leave = generator.return.bind(generator);
-    // A generator handles `return()` only after the pending `next()`.
-    generator.return = (value) => {
-      stop();
-      return leave(value);
-    };
+
+    const generator = beforeReturn(loop(this), stop);
     SUBSCRIPTIONS.set(generator, { subscription, live: this });
     const latest = { get: () => subscription.latest };
     return Object.defineProperty(generator, "latest", latest) as QuorateLiveQuery<T>;
   }
 
+  /** Puts a subscription into the stream that has its query, or else into one that has room. */
   add(subscription: LiveSubscription): void {
-    const stream =
-      this.streams.find((it) => it.queries.has(subscription.query)) ??
-      this.streams.find((it) => it.queries.size < STREAM_QUERIES_MAX);
-    if (stream !== undefined) stream.add(subscription);
-    else if (this.streams.length < LIVE_STREAMS_MAX) {
+    const chosen =
+      this.streams.find((stream) => stream.queries.has(subscription.query)) ??
+      this.streams.find((stream) => stream.queries.size < STREAM_QUERIES_MAX);
+    if (chosen !== undefined) {
+      chosen.add(subscription);
+    } else if (this.streams.length < LIVE_STREAMS_MAX) {
       this.streams.push(new LiveStream(this, subscription));
     } else {
       const message = `a client can have ${LIVE_STREAMS_MAX * STREAM_QUERIES_MAX} live queries`;
@@ -171,12 +202,16 @@ class LiveConnection {
     }
   }
 
-  /** Waits until all answers include a command. Returns false if there are none, or no connection. */
-  async include(index: number): Promise<boolean> {
-    const included = await Promise.all(this.streams.map((stream) => stream.include(index)));
-    return included.length > 0 && !included.includes(false);
+  /**
+   * Waits until all answers include the command at a log index. Returns false if there are no live
+   * queries, or if a connection fails first.
+   */
+  async waitForIndex(index: number): Promise<boolean> {
+    const reached = await Promise.all(this.streams.map((stream) => stream.waitForIndex(index)));
+    return reached.length > 0 && !reached.includes(false);
   }
 
+  /** Ends a subscription. Its loop throws `error`, if there is one. */
   remove(subscription: LiveSubscription, error?: QuorateError): void {
     subscription.end(error);
     for (const stream of this.streams) stream.remove(subscription);

@@ -1,4 +1,11 @@
-// Chooses the partition of a call. A client that has no list of partitions has a single one.
+// Chooses the partition of a call.
+//
+// A service can be split into partitions, each of which is a cluster of its own. A command or query
+// has a *partition key*, one of its fields, and the hash of that key decides which partition gets it.
+// A client that was created without a list of partitions has a single one.
+//
+// Each request names the *place* that the client expects, such as `2 of 4`. A node of a different
+// partition refuses the request, so addresses in a wrong order do no harm.
 
 import type { QuorateClientOptions } from "./client.ts";
 import { QuorateError } from "./errors.ts";
@@ -13,51 +20,68 @@ interface QuoratePartitions {
   partitions: readonly (string | readonly string[])[];
 }
 
+/** The connections to one partition. */
 interface PartitionClient {
   readonly link: ClusterLink;
   readonly live: LiveConnection;
 }
 
 const PARTITIONS_MAX = 64;
-/** The path from the arguments of a function to its key. */
+/** The place of a cluster that is a whole service. */
+const ONLY_PARTITION = "1 of 1";
+/** The field path from the arguments to the partition key, by `command/NAME` or `query/NAME`. */
 const KEY_PATHS: Record<string, string[]> = {};
 
+/** Returns a client for each partition, in the order of their numbers. */
 function partitionClients(
   urls: string | string[] | QuoratePartitions,
   options: QuorateClientOptions,
 ): PartitionClient[] {
   const tokens = new ClientTokens(options.token);
-  const client = (nodes: string | readonly string[], place: string) => {
-    const trimmed = [nodes].flat().map((url) => url.replace(/\/+$/, ""));
-    const link = new ClusterLink(trimmed, { ...options }, tokens, place);
+  const connectTo = (nodes: string | readonly string[], place: string): PartitionClient => {
+    const withoutSlashes = [nodes].flat().map((url) => url.replace(/\/+$/, ""));
+    const link = new ClusterLink(withoutSlashes, { ...options }, tokens, place);
     return { link, live: new LiveConnection(link) };
   };
-  if (typeof urls === "string") return [client(urls, "")];
+  if (typeof urls === "string") return [connectTo(urls, "")];
   if (Array.isArray(urls)) {
-    // The addresses of several partitions must not pass for the nodes of one cluster.
-    return [client(urls, urls.length > 1 && Object.keys(KEY_PATHS).length > 0 ? "1 of 1" : "")];
+    // A program may list the addresses of several partitions by mistake, as if they were the nodes of
+    // one cluster. With this place, the nodes refuse its calls.
+    const mayBePartitions = urls.length > 1 && Object.keys(KEY_PATHS).length > 0;
+    return [connectTo(urls, mayBePartitions ? ONLY_PARTITION : "")];
   }
+
   const count = urls.partitions.length;
   if (!Array.isArray(urls.partitions) || count < 1 || count > PARTITIONS_MAX) {
     throw new RangeError(`\`partitions\` must be a list of 1 to ${PARTITIONS_MAX} partitions`);
   }
-  return urls.partitions.map((nodes, at) => {
-    if (nodes.length === 0) throw new RangeError(`partition ${at + 1} has no address`);
-    return client(nodes, `${at + 1} of ${count}`);
+  return urls.partitions.map((nodes, position) => {
+    const number = position + 1;
+    if (nodes.length === 0) throw new RangeError(`partition ${number} has no address`);
+    return connectTo(nodes, `${number} of ${count}`);
   });
 }
 
-/** Returns a number from 1 to `count`: FNV-1a, then the finalizer of MurmurHash3. This never changes. */
+/**
+ * Returns a partition number from 1 to `count`. Letters of ASCII count as lower case. All clients and
+ * modules compute the same number, so this function never changes.
+ */
 function partitionOfKey(key: string | number | bigint, count: number): number {
-  let hash = 0x811c9dc5;
   const text = `${key}`.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+  // FNV-1a with 32 bits.
+  let hash = 0x811c9dc5;
   for (const byte of new TextEncoder().encode(text)) hash = Math.imul(hash ^ byte, 0x01000193);
+  // The finalizer of MurmurHash3.
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
-  return (((hash ^ (hash >>> 16)) >>> 0) % count) + 1;
+  const unsigned = (hash ^ (hash >>> 16)) >>> 0;
+  return (unsigned % count) + 1;
 }
 
-/** Returns the partition of a call. Without a `path`, `content` is the whole command or query. */
+/**
+ * Returns the partition of a call. If `path` is empty, `content` is the whole command or query.
+ * `applied` is for errors.
+ */
 function routeCall(
   clients: readonly PartitionClient[],
   kind: "command" | "query",
@@ -66,16 +90,17 @@ function routeCall(
   applied: QuorateError["applied"] = "no",
 ): PartitionClient {
   if (clients.length === 1) return clients[0] as PartitionClient;
-  const whole = isObject(content) ? Object.keys(content)[0] : `${content ?? ""}`;
-  const name = (path === "" ? whole : decodeURIComponent(path.slice(1))) || "this call";
+  const name = functionName(path, content) || "this call";
   const keyPath = KEY_PATHS[`${kind}/${name}`];
   if (keyPath === undefined) throw partitionNeeded(`\`${name}\` has no key`, clients, applied);
-  const steps = path === "" ? [name, ...keyPath] : keyPath;
-  const keyIn = (value: unknown) =>
-    steps.reduce((it, step) => (isObject(it) ? it[step] : undefined), value);
-  let key = keyIn(content);
-  // The JSON counts, as for a date.
-  if (isObject(key)) key = keyIn(parse(encode(content, shapeOf(kind + path), applied)));
+
+  const pathInContent = path === "" ? [name, ...keyPath] : keyPath;
+  let key = fieldAt(content, pathInContent);
+  if (isObject(key)) {
+    // An object such as a date is hashed in the form that it has in JSON.
+    const asSent = parse(encode(content, shapeOf(kind + path), applied));
+    key = fieldAt(asSent, pathInContent);
+  }
   if (typeof key !== "string" && typeof key !== "number" && typeof key !== "bigint") {
     const message = `the key \`${[name, ...keyPath].join(".")}\` must be a string or an integer`;
     throw new QuorateError("invalid-payload", message, applied);
@@ -83,18 +108,30 @@ function routeCall(
   return clients[partitionOfKey(key, clients.length) - 1] as PartitionClient;
 }
 
+/** Takes the name from the path, or else from a whole payload: `"name"` or `{ name: content }`. */
+function functionName(path: string, content: unknown): string | undefined {
+  if (path !== "") return decodeURIComponent(path.slice(1));
+  return isObject(content) ? Object.keys(content)[0] : `${content ?? ""}`;
+}
+
+function fieldAt(value: unknown, fieldPath: string[]): unknown {
+  let current = value;
+  for (const name of fieldPath) {
+    current = isObject(current) ? current[name] : undefined;
+  }
+  return current;
+}
+
 function partitionNeeded(
   reason: string,
-  { length }: readonly PartitionClient[],
+  clients: readonly PartitionClient[],
   applied: QuorateError["applied"] = "no",
 ): QuorateError {
-  const remedy = `choose one of the ${length} with \`partition(number)\`, or all with \`partitions()\``;
-  return new QuorateError(
-    "partition-needed",
-    `${reason} to find its partition; ${remedy}`,
-    applied,
-  );
+  const count = clients.length;
+  const remedy = `choose one of the ${count} with \`partition(number)\`, or all with \`partitions()\``;
+  const message = `${reason} to find its partition; ${remedy}`;
+  return new QuorateError("partition-needed", message, applied);
 }
 
 export type { PartitionClient, QuoratePartitions };
-export { partitionClients, partitionNeeded, partitionOfKey, routeCall };
+export { ONLY_PARTITION, partitionClients, partitionNeeded, partitionOfKey, routeCall };

@@ -1,38 +1,47 @@
 // The rules by which a call is repeated.
 //
-// A call begins with `applied: "no"`. That becomes "unknown" with the first attempt that may have
-// taken effect, and never changes back. Each failed attempt ends the call, or is followed by a
-// backoff and an attempt at the next node. No attempt follows after the deadline. The deadline is a
-// time of the wall clock, because timers stand still while a machine is suspended.
+// Each failed attempt either ends the call, or is followed by a backoff and an attempt at the next
+// node. No attempt begins after the deadline. The deadline is a time of the wall clock, because timers
+// stand still while a machine is suspended.
+//
+// A call also tracks whether its command may have been applied. It begins with `applied: "no"`. That
+// becomes "unknown" with the first attempt that may have taken effect, and never changes back.
+//
+// An attempt whose node does not answer in time is a *silence*. The time that the client waits for a
+// node is its *patience*.
 
 import type { Options } from "./client.ts";
-import { type AttemptFailure, QuorateError } from "./errors.ts";
+import { AttemptFailure, connectionFailure, QuorateError, silenceFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
+import { sleep } from "./platform.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
-/** Time limit for a call and its retries, in milliseconds. */
+/** Default time limit for a call and its retries, in milliseconds. */
 const TIMEOUT = 30_000;
+/** The backoff doubles with each failed node, between these two numbers of milliseconds. */
+const BACKOFF_MIN = 10;
 const BACKOFF_MAX = 500;
 /** Time after which a client also asks the next node, in milliseconds. An election takes as long. */
 const PATIENCE = 2_000;
 
-/** Returns the time to wait for a node, after so many attempts were too slow. */
+/** Returns the milliseconds to wait for a node. The time doubles with each silence. */
 function growingPatience(silences: number): number {
   return Math.min(PATIENCE * 2 ** silences, SILENCE_MAX);
 }
 
-/** The attempts of one call, at one node after the other. */
+/** The state of one call between its attempts. */
 class CallRetries {
   readonly deadline: number;
   /** Tells if a command may have been applied by now. */
   applied: "no" | "unknown";
-  /** Position in `urls` of the node that has got the last attempt. */
+  /** The node that has got the last attempt. */
   node: number;
   /** Number of attempts whose node did not answer in time. */
   silences = 0;
   private readonly link: ClusterLink;
-  private backoff = 10;
-  private unusable: string[] = [];
+  private backoff = BACKOFF_MIN;
+  /** The URLs at which no further attempt can succeed, for example because of their TLS. */
+  private readonly unusableUrls: string[] = [];
   private lastMessage = "";
 
   constructor(link: ClusterLink, { timeout = TIMEOUT }: Options, applied: "no" | "unknown") {
@@ -42,35 +51,45 @@ class CallRetries {
     this.applied = applied;
   }
 
-  /** Returns the milliseconds before the next attempt. Throws if there is none. */
+  /** Notes a failure. Returns the milliseconds before the next attempt, or throws if none follows. */
   failed(failure: AttemptFailure, signal: AbortSignal | undefined): number {
     const { link } = this;
-    const { type, message, scope, retryAfter } = failure;
+    const { type, message, retryAfter } = failure;
     this.lastMessage = message;
     if (!failure.hadNoEffect) this.applied = "unknown";
     if (failure.isSilence) this.silences += 1;
-    if (scope === "node") this.unusable.push(link.urlOf(this.node));
-    if (scope === "call" || link.urls.every((url) => this.unusable.includes(url))) {
-      throw new QuorateError(type, message, this.applied);
-    }
-    // Commands that free space must not wait behind one that needs it.
-    if (type === "disk-full") throw new QuorateError(type, message, this.applied);
+    if (failure.scope === "node") this.unusableUrls.push(link.urlOf(this.node));
+    if (this.isFinal(failure)) throw new QuorateError(type, message, this.applied);
     if (signal?.aborted) throw this.cancelled();
-    // A user's limit, or a command that came before its turn, is no fault of the node.
-    if (retryAfter === undefined) {
+
+    // A user's rate limit, or a command that came before its turn, is not the node's fault.
+    const isNodeAtFault = retryAfter === undefined;
+    if (isNodeAtFault) {
+      // Other calls may have moved the link further already.
       link.node = Math.max(link.node, this.node + 1);
       this.backoff = Math.min(2 * this.backoff, BACKOFF_MAX);
     }
-    const pause = failure.isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
-    if (Date.now() + pause < this.deadline) return pause;
-    if (!retryAfter) throw new QuorateError("timeout", message, this.applied);
+    // After a silence, the call has waited long enough.
+    const backoff = failure.isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
+    if (Date.now() + backoff < this.deadline) return backoff;
+
+    const isRateLimited = Boolean(retryAfter);
+    if (!isRateLimited) throw new QuorateError("timeout", message, this.applied);
     throw Object.assign(new QuorateError(type, message, this.applied), { retryAfter });
+  }
+
+  private isFinal({ type, scope }: AttemptFailure): boolean {
+    if (scope === "call") return true;
+    // Commands that free disk space must not wait behind a command that needs space.
+    if (type === "disk-full") return true;
+    return this.link.urls.every((url) => this.unusableUrls.includes(url));
   }
 
   /** Throws if the deadline has passed during a backoff. */
   checkDeadline(): void {
-    if (Date.now() > this.deadline)
+    if (Date.now() > this.deadline) {
       throw new QuorateError("timeout", this.lastMessage, this.applied);
+    }
   }
 
   cancelled(): QuorateError {
@@ -78,20 +97,72 @@ class CallRetries {
   }
 }
 
-/** Tells how long a request may be silent. While all answers are slow, repeats would only add load. */
+/**
+ * Tells how long a request may be silent. After a slow answer, the patience grows for a while, because
+ * repeats would only add load to a slow cluster.
+ */
 class RequestPatience {
-  private slowTime = 0;
-  private slowUntil = 0;
+  private raisedPatience = 0;
+  private raisedUntil = 0;
 
-  /** Notes that a call has succeeded after so many milliseconds. */
+  /** Notes how long a successful call has taken. */
   answeredAfter(milliseconds: number): void {
-    this.slowTime = Math.min(2 * milliseconds, SILENCE_MAX);
-    this.slowUntil = Date.now() + milliseconds;
+    this.raisedPatience = Math.min(2 * milliseconds, SILENCE_MAX);
+    this.raisedUntil = Date.now() + milliseconds;
   }
 
   get milliseconds(): number {
-    return Date.now() < this.slowUntil ? Math.max(this.slowTime, PATIENCE) : PATIENCE;
+    const isRaised = Date.now() < this.raisedUntil;
+    return isRaised ? Math.max(this.raisedPatience, PATIENCE) : PATIENCE;
   }
 }
 
-export { CallRetries, growingPatience, PATIENCE, RequestPatience, TIMEOUT };
+/**
+ * Tries one node after another, until `attempt` succeeds or the deadline passes. This is for the
+ * requests of sessions, which do not go through a queue.
+ *
+ * If the caller cancels, a running attempt has `graceTime` milliseconds to finish. With `isPatient`,
+ * each node gets the longest time to answer.
+ */
+async function tryEachNode<T>(
+  link: ClusterLink,
+  options: Options,
+  attempt: (url: string, abort: AbortController) => Promise<T>,
+  { graceTime = 0, isPatient = false } = {},
+): Promise<T> {
+  const { signal } = options;
+  const retries = new CallRetries(link, options, "no");
+  while (!signal?.aborted) {
+    retries.node = link.node;
+    const url = link.urlOf(link.node);
+    const abort = new AbortController();
+    const timeLeft = Math.max(retries.deadline - Date.now(), 1);
+    const patience = isPatient ? SILENCE_MAX : link.openingTime(retries.silences);
+    let timer = setTimeout(() => abort.abort(), Math.min(timeLeft, patience));
+    const cancel = () => {
+      clearTimeout(timer);
+      timer = setTimeout(() => abort.abort(), graceTime);
+    };
+    signal?.addEventListener("abort", cancel);
+
+    let failure: AttemptFailure;
+    try {
+      return await attempt(url, abort);
+    } catch (error) {
+      const hasTimedOut = abort.signal.aborted;
+      abort.abort();
+      if (error instanceof QuorateError) throw error;
+      if (error instanceof AttemptFailure) failure = error;
+      else if (hasTimedOut) failure = silenceFailure(url);
+      else failure = connectionFailure(url, error);
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", cancel);
+    }
+    const backoff = retries.failed(failure, signal);
+    await sleep(backoff, signal);
+  }
+  throw retries.cancelled();
+}
+
+export { CallRetries, growingPatience, PATIENCE, RequestPatience, TIMEOUT, tryEachNode };

@@ -1,10 +1,17 @@
-// JSON with exact numbers. `JSON.parse` and `JSON.stringify` would round integers above 2^53.
+// Reads and writes JSON without losing the precision of numbers.
+//
+// `JSON.parse` rounds integers above 2^53, and `JSON.stringify` cannot write a `bigint`. Neither tells
+// the float 1.0 from the integer 1. So each value is converted together with its *shape*, a small
+// description of the type that the module declares for it.
+//
+// A received value goes through `parse`, which makes every integer a `bigint`, and then through
+// `decode`, which gives each integer its final type. A value to be sent goes through `encode`.
 
 import { dateOf, isInteger, microsOf } from "./dates.ts";
-import { randomDigits } from "./platform.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
+import { randomDigits } from "./platform.ts";
 
-/** A type of the module, as far as it tells integers from floats. `wide` may exceed 2^53. */
+/** A type of the module. A `wide` integer may exceed 2^53. A `named` shape is a key of `SHAPES`. */
 type JsonShape =
   | "any"
   | "null"
@@ -19,37 +26,54 @@ type JsonShape =
   | ["list", JsonShape]
   | ["tuple", JsonShape[]]
   | ["union", JsonShape[]]
-  | ["object", [name: string, shape: JsonShape, isRequired: boolean][], others?: JsonShape];
+  | ObjectShape;
 
-/** True if wide integers have the type `bigint`. */
+/** `otherKeys` is the shape of the values whose keys are not among the fields. */
+type ObjectShape = [kind: "object", fields: FieldShape[], otherKeys?: JsonShape];
+type FieldShape = [name: string, shape: JsonShape, isRequired: boolean];
+
+/** True if wide integers have the type `bigint`. The generator sets this. */
 const EXACT: boolean = false;
+/** The shapes of the module, by keys such as `command/set`. The generator fills this table. */
 const SHAPES: Record<string, JsonShape> = {};
 
 function shapeOf(name: string): JsonShape {
   return SHAPES[name] ?? "any";
 }
 
+/** Returns the shape of a function's own result, or else that of all responses or answers. */
+function resultShape(kind: "response" | "answer", path: string): JsonShape {
+  return SHAPES[kind + path] ?? shapeOf(kind);
+}
+
 function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-function has(object: Record<string, unknown>, name: string): boolean {
+/** A field that is inherited or `undefined` does not count. */
+function hasField(object: Record<string, unknown>, name: string): boolean {
   return Object.getOwnPropertyDescriptor(object, name) !== undefined && object[name] !== undefined;
 }
 
+/** Matches a string or a number in JSON. Strings are matched so that digits inside them are skipped. */
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const JSON_INTEGER = /^(0|-?[1-9]\d*)$/;
+
 /** Parses JSON. Every integer becomes a `bigint`. */
 function parse(text: string): unknown {
+  // To get past `JSON.parse` unrounded, each integer becomes a string that begins with a random mark.
   let mark = "";
-  const marked = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) => {
-    if (!/^(0|-?[1-9]\d*)$/.test(token)) return token;
+  const marked = text.replace(STRING_OR_NUMBER, (token) => {
+    if (!JSON_INTEGER.test(token)) return token;
     mark ||= randomDigits();
     return `"${mark}${token}"`;
   });
   try {
     if (mark === "") return JSON.parse(text);
-    return JSON.parse(marked, (_, value) =>
-      typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(32)) : value,
-    );
+    return JSON.parse(marked, (_, value) => {
+      const isMarked = typeof value === "string" && value.startsWith(mark);
+      return isMarked ? BigInt(value.slice(mark.length)) : value;
+    });
   } catch {
     throw new QuorateError("http", `the response is not JSON: ${text}`, "unknown");
   }
@@ -57,50 +81,68 @@ function parse(text: string): unknown {
 
 /** Gives each integer of a parsed value the type that the module declares. `applied` is for errors. */
 function decode(value: unknown, declared: JsonShape, applied: "yes" | "no" = "yes"): unknown {
-  const shape = select(value, declared);
+  const shape = selectShape(value, declared);
   if (shape === "date" && isInteger(value)) return dateOf(value, applied);
-  if (typeof value === "bigint") {
-    const isSafe = Number.isSafeInteger(Number(value));
-    if (shape === "float" || (isSafe && !(EXACT && shape === "wide"))) return Number(value);
-    if (EXACT) return value;
-    throw largeNumber(value, applied);
+  if (typeof value === "bigint") return decodeInteger(value, shape, applied);
+  if (Array.isArray(value)) {
+    return value.map((item, position) => decode(item, innerShape(shape, position), applied));
   }
-  const part = (item: unknown, key: number | string) => decode(item, partOf(shape, key), applied);
-  if (Array.isArray(value)) return value.map(part);
   if (!isObject(value)) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, it]) => [name, part(it, name)]));
+  const fields = Object.entries(value).map(([name, field]) => {
+    return [name, decode(field, innerShape(shape, name), applied)];
+  });
+  return Object.fromEntries(fields);
+}
+
+function decodeInteger(value: bigint, shape: JsonShape, applied: "yes" | "no"): number | bigint {
+  if (shape === "float") return Number(value);
+  if (EXACT && shape === "wide") return value;
+  if (Number.isSafeInteger(Number(value))) return Number(value);
+  if (EXACT) return value;
+  throw largeNumber(value, applied);
 }
 
 /** Writes JSON. `applied` is for errors. */
 function encode(given: unknown, declared: JsonShape, applied: QuorateError["applied"]): string {
-  if (given instanceof Date && select(given, declared) === "date") return microsOf(given, applied);
-  const { toJSON } = (isObject(given) ? given : {}) as { toJSON?: unknown };
-  const value: unknown = typeof toJSON === "function" ? toJSON.call(given) : given;
-  const shape = select(value, declared);
+  // This comes first, because the `toJSON` of a date would make it a string.
+  if (given instanceof Date && selectShape(given, declared) === "date") {
+    return microsOf(given, applied);
+  }
+  const value = isObject(given) && typeof given.toJSON === "function" ? given.toJSON() : given;
+  const shape = selectShape(value, declared);
   if (shape === "date") return microsOf(value, applied);
   if (typeof value === "bigint") return String(value);
-  if (typeof value === "number") {
-    if (!Number.isFinite(value)) {
-      throw new QuorateError("invalid-payload", `JSON has no number ${value}`, applied);
-    }
-    if (!Number.isInteger(value)) return String(value);
-    if (shape === "integer" || shape === "wide") {
-      if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
-      return String(value);
-    }
-    // These forms tell the module that the number is a float.
-    if (!Number.isSafeInteger(value)) return value.toExponential();
-    if (shape === "float" && Object.is(value, -0)) return "-0.0";
-    return EXACT && shape === "float" ? `${value}.0` : String(value);
-  }
+  if (typeof value === "number") return encodeNumber(value, shape, applied);
   if (Array.isArray(value)) {
-    return `[${Array.from(value, (item, at) => encode(item, partOf(shape, at), applied))}]`;
+    // Unlike `map`, `Array.from` also visits the holes of an array.
+    const items = Array.from(value, (item, position) => {
+      return encode(item, innerShape(shape, position), applied);
+    });
+    return `[${items.join(",")}]`;
   }
   if (!isObject(value)) return JSON.stringify(value) ?? "null";
-  const fields = Object.entries(value)
-    .filter(([, it]) => it !== undefined && typeof it !== "function")
-    .map(([name, it]) => `${JSON.stringify(name)}:${encode(it, partOf(shape, name), applied)}`);
-  return `{${fields}}`;
+  const fields: string[] = [];
+  for (const [name, field] of Object.entries(value)) {
+    if (field === undefined || typeof field === "function") continue;
+    fields.push(`${JSON.stringify(name)}:${encode(field, innerShape(shape, name), applied)}`);
+  }
+  return `{${fields.join(",")}}`;
+}
+
+function encodeNumber(value: number, shape: JsonShape, applied: QuorateError["applied"]): string {
+  if (!Number.isFinite(value)) {
+    throw new QuorateError("invalid-payload", `JSON has no number ${value}`, applied);
+  }
+  if (!Number.isInteger(value)) return String(value);
+  if (shape === "integer" || shape === "wide") {
+    if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
+    return String(value);
+  }
+  // The number has no fraction. These three forms tell the module that it is a float anyway.
+  if (!Number.isSafeInteger(value)) return value.toExponential();
+  if (shape === "float" && Object.is(value, -0)) return "-0.0";
+  if (shape === "float" && EXACT) return `${value}.0`;
+  return String(value);
 }
 
 function largeNumber(value: number | bigint, applied: QuorateError["applied"]): QuorateError {
@@ -109,64 +151,102 @@ function largeNumber(value: number | bigint, applied: QuorateError["applied"]): 
   return new QuorateError("large-number", message, applied);
 }
 
-/** Returns the shape of an item or a field. */
-function partOf(shape: JsonShape, key: number | string): JsonShape {
+/** Returns the shape of an item of an array, or of a field of an object. */
+function innerShape(shape: JsonShape, key: number | string): JsonShape {
   if (typeof shape === "string") return "any";
-  if (shape[0] === "list") return shape[1];
-  if (shape[0] === "tuple") return shape[1][Number(key)] ?? "any";
-  if (shape[0] !== "object") return "any";
-  return shape[1].find(([name]) => name === key)?.[1] ?? shape[2] ?? "any";
+  switch (shape[0]) {
+    case "list":
+      return shape[1];
+    case "tuple":
+      return shape[1][Number(key)] ?? "any";
+    case "object": {
+      const [, fields, otherKeys = "any"] = shape;
+      const field = fields.find(([name]) => name === key);
+      return field === undefined ? otherKeys : field[1];
+    }
+    default:
+      return "any";
+  }
 }
 
-/** Follows names, and returns the variant of a union that describes `value` best. */
-function select(value: unknown, shape: JsonShape): JsonShape {
+/**
+ * A `strict` match demands the right kind of number, and no unknown fields. A `loose` match ignores
+ * both.
+ */
+type ShapeMatch = "strict" | "loose";
+
+/** Follows names, and picks the variant of a union that describes `value` best. */
+function selectShape(value: unknown, shape: JsonShape): JsonShape {
   if (typeof shape === "string") return shape;
-  if (shape[0] === "named") return select(value, shapeOf(shape[1]));
+  if (shape[0] === "named") return selectShape(value, shapeOf(shape[1]));
   if (shape[0] !== "union") return shape;
-  const find = (isStrict: boolean) => shape[1].find((variant) => fits(value, variant, isStrict));
-  return select(value, find(true) ?? find(false) ?? "any");
+  const [, variants] = shape;
+  const best =
+    variants.find((variant) => fits(value, variant, "strict")) ??
+    variants.find((variant) => fits(value, variant, "loose"));
+  return selectShape(value, best ?? "any");
 }
 
-/** Without `isStrict`, unknown fields and the kind of a number do not matter. */
-function fits(value: unknown, shape: JsonShape, isStrict: boolean): boolean {
-  const isNumber = typeof value === "number" || typeof value === "bigint";
+function fits(value: unknown, shape: JsonShape, match: ShapeMatch): boolean {
+  if (typeof shape === "string") return fitsScalar(value, shape, match);
+  switch (shape[0]) {
+    case "constant":
+      return value === shape[1];
+    case "named":
+      return fits(value, shapeOf(shape[1]), match);
+    case "union":
+      return shape[1].some((variant) => fits(value, variant, match));
+    case "object":
+      return fitsObject(value, shape, match);
+    default:
+      // The shape is a list or a tuple.
+      if (!Array.isArray(value)) return false;
+      if (shape[0] === "tuple" && shape[1].length !== value.length) return false;
+      return value.every((item, position) => fits(item, innerShape(shape, position), match));
+  }
+}
+
+function fitsScalar(value: unknown, shape: JsonShape & string, match: ShapeMatch): boolean {
   if (shape === "any") return true;
   if (shape === "null") return value === null;
-  if (shape === "date") return value instanceof Date || (isStrict ? isInteger(value) : isNumber);
-  if (shape === "float") return isStrict ? typeof value === "number" : isNumber;
-  if (shape === "integer" || shape === "wide") {
-    if (!isNumber || !isStrict) return isNumber;
-    if (Object.is(value, -0)) return false;
-    if (shape === "wide" && typeof value === "bigint") return true;
-    return Number.isSafeInteger(Number(value)) && !(EXACT && shape === "wide");
-  }
-  if (typeof shape === "string") return typeof value === shape;
-  if (shape[0] === "constant") return value === shape[1];
-  if (shape[0] === "named") return fits(value, shapeOf(shape[1]), isStrict);
-  if (shape[0] === "union") return shape[1].some((variant) => fits(value, variant, isStrict));
-  if (shape[0] !== "object") {
-    if (!Array.isArray(value)) return false;
-    if (shape[0] === "tuple" && shape[1].length !== value.length) return false;
-    return value.every((item, at) => fits(item, partOf(shape, at), isStrict));
-  }
-  if (!isObject(value) || value instanceof Date) return false;
-  const [, fields, others] = shape;
-  const unknown = Object.keys(value).filter(
-    (key) => has(value, key) && !fields.some(([name]) => name === key),
-  );
-  return (
-    fields.every(([name, , isRequired]) => !isRequired || has(value, name)) &&
-    fields.every(([name, field]) => !has(value, name) || fits(value[name], field, isStrict)) &&
-    unknown.every((key) => (others === undefined ? !isStrict : fits(value[key], others, isStrict)))
-  );
+  if (shape === "boolean" || shape === "string") return typeof value === shape;
+  if (shape === "date" && value instanceof Date) return true;
+
+  // All remaining shapes are kinds of numbers.
+  if (typeof value !== "number" && typeof value !== "bigint") return false;
+  if (match === "loose") return true;
+  if (shape === "date") return isInteger(value);
+  if (shape === "float") return typeof value === "number";
+  // Only a float can be -0.
+  if (Object.is(value, -0)) return false;
+  if (shape === "wide" && typeof value === "bigint") return true;
+  if (shape === "wide" && EXACT) return false;
+  return Number.isSafeInteger(Number(value));
 }
 
+function fitsObject(value: unknown, shape: ObjectShape, match: ShapeMatch): boolean {
+  if (!isObject(value) || value instanceof Date) return false;
+  const [, fields, otherKeys] = shape;
+  const lacksField = fields.some(([name, , isRequired]) => isRequired && !hasField(value, name));
+  if (lacksField) return false;
+  for (const [name, fieldShape] of fields) {
+    if (hasField(value, name) && !fits(value[name], fieldShape, match)) return false;
+  }
+
+  const unknownKeys = Object.keys(value).filter((key) => {
+    return hasField(value, key) && !fields.some(([name]) => name === key);
+  });
+  if (otherKeys === undefined) return unknownKeys.length === 0 || match === "loose";
+  return unknownKeys.every((key) => fits(value[key], otherKeys, match));
+}
+
+/** Unwraps a result of the form `"name"` or `{ name: content }`, if a variant is expected. */
 function variantOf(result: unknown, name: string | undefined): unknown {
   if (name === undefined) return result;
   if (result === name) return undefined;
-  if (isObject(result) && has(result, name)) return result[name];
+  if (isObject(result) && hasField(result, name)) return result[name];
   const message = `expected \`${name}\`, not ${encode(result, "any", "yes")}${ADVICE}`;
   throw new QuorateError("other-module", message, "yes");
 }
 
-export { decode, encode, isObject, parse, SHAPES, shapeOf, variantOf };
+export { decode, encode, isObject, parse, resultShape, shapeOf, variantOf };

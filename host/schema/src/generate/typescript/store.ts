@@ -1,10 +1,13 @@
-// The state of live queries and commands, in the form that frameworks for user interfaces read.
+// `QuorateStore` offers live queries in the form that frameworks for user interfaces read: as
+// *sources*, each with `get` and `subscribe`. The hooks for React are built on it.
 //
-// A source has no entry until its first listener. The entry then runs the live queries behind the
-// source, and *lingers* for a few seconds after the last listener has gone. Changes are collected,
-// and published together in a microtask, so that no listener sees half of an event.
+// Equal sources share one *entry*, which runs the live queries behind them. An entry is *active* while
+// it has listeners. After the last listener has gone, it *lingers* for a few seconds, in case the user
+// comes back, and is then dropped.
 //
-// A store belongs to one user. Its commands fail if the token function returns that of another.
+// Changes are collected, and published together in a microtask. So no listener sees half of an event.
+//
+// A store belongs to one user. Its commands fail if the token function names a different user.
 
 import type { Quorate, QuorateLiveQuery } from "./client.ts";
 import { QuorateError } from "./errors.ts";
@@ -25,8 +28,9 @@ import {
 import { type PartitionClient, routeCall } from "./partitions.ts";
 import { type ClientTokens, userOf } from "./tokens.ts";
 
-/** Time for which a query outlasts its last reader, in milliseconds. */
+/** Time for which an entry outlasts its last listener, in milliseconds. */
 const LINGER_TIME = 5_000;
+/** With more lingering entries, the oldest one is dropped early. */
 const LINGERING_MAX = 16;
 
 /** A value that changes. `get` returns the same object until a listener is called. */
@@ -46,14 +50,14 @@ interface QuorateLiveState<T> {
   readonly isStale: boolean;
 }
 
-/** A method of `live`. */
+/** A method of a client's `live`. `Parts` are its parameters. */
 type LiveMethod<Parts extends unknown[], T> = (...parts: Parts) => QuorateLiveQuery<T>;
-/** The arguments of a query, if it needs any. */
+/** The arguments of a query as a parameter list. They are optional if the method needs none. */
 type LiveArguments<Parts extends unknown[], Other = never> = [] extends Parts
   ? [args?: Parts[0] | Other]
   : [args: Parts[0] | Other];
 
-/** The work behind a source. */
+/** The running live queries behind a source. */
 interface StoreWork<State> {
   read(): State;
   stop(): void;
@@ -61,13 +65,14 @@ interface StoreWork<State> {
 
 interface StoreEntry {
   work: StoreWork<object>;
+  /** The state that the listeners have last been told of. */
   state: object;
   listeners: Set<() => void>;
 }
 
 const NO_ANSWER: QuorateLiveState<never> = { data: undefined, error: undefined, isStale: false };
 
-/** A query without a key has another answer in each partition. */
+/** The key includes the partition, because the same query can have a different answer in each. */
 function sourceKey(kind: string, { subscription, live }: RoutedSubscription): string {
   return `${kind}${live.link.place} ${subscription.query}`;
 }
@@ -83,10 +88,12 @@ class QuorateStore {
   private readonly lingering = new Map<string, ReturnType<typeof setTimeout>>();
   /** The keys of entries that must be read again. */
   private readonly changed = new Set<string>();
+  /** All running subscriptions, each with the connection that serves it. */
   private readonly subscriptions = new Map<LiveSubscription, LiveConnection>();
+  /** All running lists of pages, each with the connection that serves it. */
   private readonly lists = new Map<{ isChanging: boolean }, LiveConnection>();
   private readonly tokens: ClientTokens | undefined;
-  /** The token from which `user` was read. At first, it is one from before this store. */
+  /** The token from which `user` was read. At first it is a token from before this store, to skip. */
   private seenToken: ClientTokens["newest"];
   private user: string | undefined;
   private isClosed = false;
@@ -96,13 +103,7 @@ class QuorateStore {
     this.partitions = (client as unknown as { $clients: PartitionClient[] }).$clients;
     this.tokens = this.partitions[0]?.link.tokens;
     this.seenToken = this.tokens?.newest;
-    const read = () => {
-      const states = [...this.subscriptions].map(([it]) =>
-        it.ending ? undefined : it.isConnected,
-      );
-      return { isConnected: states.includes(false) ? false : states.find(Boolean) };
-    };
-    const start = () => ({ read, stop() {} });
+    const start = () => ({ read: () => this.readConnection(), stop() {} });
     this.connection = this.source("connection", { isConnected: undefined }, start);
   }
 
@@ -113,22 +114,27 @@ class QuorateStore {
   ): QuorateSource<QuorateLiveState<T>> {
     const query = this.prepare(method, args);
     return this.source<QuorateLiveState<T>>(sourceKey("query", query), NO_ANSWER, (onChange) => {
-      const it = this.follow(query, onChange);
-      const read = () => {
-        return { data: it.latest as T, error: it.error, isStale: it.isConnected === false };
-      };
-      return { read, stop: () => this.leave(it) };
+      const subscription = this.follow(query, onChange);
+      const read = () => ({
+        data: subscription.latest as T,
+        error: subscription.error,
+        isStale: subscription.isConnected === false,
+      });
+      return { read, stop: () => this.leave(subscription) };
     });
   }
 
   /** Returns a list that grows by pages. The query must have the arguments `after` and `until`. */
   pages<Args, T>(method: PageQuery<Args, T>, ...[args]: PageArguments<Args>) {
-    const page = (after?: string, until?: string) =>
+    const preparePage = (after?: string, until?: string) =>
       this.prepare(method, { ...args, after, until });
-    const first = page();
+    const first = preparePage();
     return this.source<QuoratePagesState<T>>(sourceKey("pages", first), NO_PAGES, (onChange) => {
-      const follow = (after?: string, until?: string) => this.follow(page(after, until), onChange);
-      const list = new LivePages<T>(follow, (it) => this.leave(it), onChange);
+      const list = new LivePages<T>({
+        follow: (after, until) => this.follow(preparePage(after, until), onChange),
+        leave: (subscription) => this.leave(subscription),
+        onChange,
+      });
       this.lists.set(list, first.live);
       const stop = () => {
         this.lists.delete(list);
@@ -146,67 +152,98 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // The index and the partition stay unknown for a function that is no method of the client.
+    // The store must learn the command's log index and partition. If `command` is not a method of the
+    // client, both stay unknown, and the store waits for new answers from all partitions.
     let index = Infinity;
     let { partitions } = this;
     const $user = this.learnUser();
     const client = this.client as unknown as { call(...parts: unknown[]): unknown };
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
-      const onIndex = (known: number) => {
-        index = known;
+      const onIndex = (commandIndex: number) => {
+        index = commandIndex;
         partitions = [routeCall(this.partitions, "command", path, content)];
-        options?.onIndex?.(known);
+        options?.onIndex?.(commandIndex);
       };
       return client.call(path, content, returns, { ...options, onIndex, $user });
     };
-    const result = await command.apply(Object.assign(Object.create(client), { call }), parts);
-    await Promise.all(partitions.map(({ live }) => this.include(live, index)));
+    // Each generated method uses `this.call`. So the method runs on a stand-in with the `call` above.
+    const standIn = Object.assign(Object.create(client), { call });
+    const result = await command.apply(standIn, parts);
+    await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, index)));
     return result;
   }
 
-  /** Ends the queries without a listener, and each other one with its last listener. */
+  /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
   close(): void {
     this.learnUser();
     this.isClosed = true;
     for (const key of this.lingering.keys()) this.drop(key);
   }
 
-  /** Returns the user of the newest token. Tokens after `close` are those of the next store. */
+  /** Returns the user of the newest token. Tokens after `close` belong to the next store. */
   private learnUser(): string | undefined {
     const newest = this.tokens?.newest;
-    if (this.isClosed || newest === undefined || newest === this.seenToken) return this.user;
-    this.seenToken = newest;
-    this.user = userOf(newest.token);
+    if (!this.isClosed && newest !== undefined && newest !== this.seenToken) {
+      this.seenToken = newest;
+      this.user = userOf(newest.token);
+    }
     return this.user;
   }
 
-  private async include(live: LiveConnection, index: number): Promise<void> {
-    // A list keeps its old items while it splits a page.
-    const isChanging = () => [...this.lists].some(([it, own]) => own === live && it.isChanging);
-    for (let at = index; (await live.include(at)) && isChanging(); ) at = Infinity;
+  /** The store is disconnected if any query is, and otherwise connected if any query is. */
+  private readConnection(): { isConnected: boolean | undefined } {
+    let isConnected: boolean | undefined;
+    for (const subscription of this.subscriptions.keys()) {
+      if (subscription.hasEnded) continue;
+      if (subscription.isConnected === false) return { isConnected: false };
+      if (subscription.isConnected === true) isConnected = true;
+    }
+    return { isConnected };
   }
 
-  /** Returns a subscription that has not begun. If the arguments are invalid, it has ended. */
+  /** Waits until the sources of one partition include the command at a log index, or are stale. */
+  private async waitForIndex(live: LiveConnection, index: number): Promise<void> {
+    let isConnected = await live.waitForIndex(index);
+    // A list keeps its old items while it splits a page. So wait for the answers of a new request,
+    // which has the new pages. No event reaches the index `Infinity`.
+    while (isConnected && this.hasChangingList(live)) {
+      isConnected = await live.waitForIndex(Infinity);
+    }
+  }
+
+  private hasChangingList(live: LiveConnection): boolean {
+    return [...this.lists].some(([list, connection]) => connection === live && list.isChanging);
+  }
+
+  /**
+   * Calls a method of `live` to learn its query. Returns a subscription that has not begun. If the
+   * arguments are invalid, the subscription has ended with that error.
+   */
   private prepare(method: LiveMethod<never, unknown>, args: unknown): RoutedSubscription {
     try {
-      const prepared = SUBSCRIPTIONS.get(Reflect.apply(method, this.client, [args]));
+      const loop = Reflect.apply(method, this.client, [args]);
+      const prepared = SUBSCRIPTIONS.get(loop);
       if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
-      // The method may be that of another client, such as one without the user's token.
-      const own = this.partitions.find(({ link }) => link.place === prepared.live.link.place);
-      return { ...prepared, live: own?.live ?? prepared.live };
+      // The method may belong to a different client, such as one without the user's token.
+      const { place } = prepared.live.link;
+      const ownPartition = this.partitions.find(({ link }) => link.place === place);
+      return { subscription: prepared.subscription, live: ownPartition?.live ?? prepared.live };
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
+      // The message stands in for the query, so that equal errors give equal sources.
       const invalid = new LiveSubscription(error.message, () => {}, {});
       invalid.end(error);
       return { subscription: invalid, live: (this.partitions[0] as PartitionClient).live };
     }
   }
 
+  /** Begins a copy of a prepared subscription. It has no loop, and calls `onChange` instead. */
   private follow(routed: RoutedSubscription, onChange: () => void): LiveSubscription {
     const { subscription: prepared, live } = routed;
-    if (prepared.ending !== undefined) return prepared;
+    if (prepared.hasEnded) return prepared;
+    // With `onError`, a refusal is reported at once. The source reads it from the field `error`.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
-    subscription.wake = onChange;
+    subscription.onChange = onChange;
     this.subscriptions.set(subscription, live);
     live.add(subscription);
     return subscription;
@@ -217,66 +254,88 @@ class QuorateStore {
     this.subscriptions.delete(subscription);
   }
 
+  /** Returns a source. `start` is called when it gets a listener and has no entry. */
   private source<State extends object>(
     key: string,
     initial: State,
     start: (onChange: () => void) => StoreWork<State>,
   ): QuorateSource<State> {
+    const get = () => (this.entries.get(key)?.state ?? initial) as State;
     const subscribe = (listener: () => void) => {
+      // React may close a store and then use it again, as its strict mode does.
       this.isClosed = false;
-      clearTimeout(this.lingering.get(key));
-      this.lingering.delete(key);
+      this.stopLingering(key);
       const entry = this.entries.get(key) ?? {
-        work: start(() => this.mark(key)),
+        work: start(() => this.markChanged(key)),
         state: initial,
         listeners: new Set(),
       };
-      // The same function may listen twice.
-      const own = () => listener();
       this.entries.set(key, entry);
-      entry.listeners.add(own);
-      this.mark(key);
+      // The same function may listen twice, so each subscription has its own wrapper.
+      const wrapper = () => listener();
+      entry.listeners.add(wrapper);
+      this.markChanged(key);
+
       return () => {
-        if (!entry.listeners.delete(own) || entry.listeners.size > 0) return;
-        if (this.isClosed || entry.state === initial) this.drop(key);
-        else this.linger(key);
+        const wasListening = entry.listeners.delete(wrapper);
+        if (!wasListening || entry.listeners.size > 0) return;
+        const hasAnythingToKeep = entry.state !== initial;
+        if (hasAnythingToKeep && !this.isClosed) this.linger(key);
+        else this.drop(key);
       };
     };
-    return { key, get: () => (this.entries.get(key)?.state ?? initial) as State, subscribe };
+    return { key, get, subscribe };
   }
 
   private linger(key: string): void {
     const timer = setTimeout(() => this.drop(key), LINGER_TIME);
-    const [oldest = key] = this.lingering.set(key, timer).keys();
-    if (this.lingering.size > LINGERING_MAX) this.drop(oldest);
+    this.lingering.set(key, timer);
+    if (this.lingering.size > LINGERING_MAX) {
+      const [oldest = key] = this.lingering.keys();
+      this.drop(oldest);
+    }
+  }
+
+  private stopLingering(key: string): void {
+    clearTimeout(this.lingering.get(key));
+    this.lingering.delete(key);
   }
 
   private drop(key: string): void {
-    clearTimeout(this.lingering.get(key));
-    this.lingering.delete(key);
+    this.stopLingering(key);
     this.entries.get(key)?.work.stop();
     this.entries.delete(key);
   }
 
-  private mark(key: string): void {
+  private markChanged(key: string): void {
     if (this.changed.size === 0) void Promise.resolve().then(() => this.publish());
-    this.changed.add(key).add(this.connection.key);
+    this.changed.add(key);
+    // Any change of a query may be a change of the connection.
+    this.changed.add(this.connection.key);
   }
 
+  /** Updates all changed entries first, and only then calls their listeners. */
   private publish(): void {
     const keys = [...this.changed];
     this.changed.clear();
-    const listeners = keys.flatMap((key) => {
+    const listeners: (() => void)[] = [];
+    for (const key of keys) {
       const entry = this.entries.get(key);
-      if (entry === undefined) return [];
-      const [state, old] = [entry.work.read(), Object.values(entry.state)];
-      if (Object.values(state).every((value, at) => Object.is(value, old[at]))) return [];
+      if (entry === undefined) continue;
+      const state = entry.work.read();
+      if (hasSameFields(state, entry.state)) continue;
       entry.state = state;
-      return [...entry.listeners];
-    });
-    // An exception of one listener must not keep the others from their call.
+      for (const listener of entry.listeners) listeners.push(listener);
+    }
+    // Each listener has its own microtask, so that its exception cannot stop the others.
     for (const listener of listeners) void Promise.resolve().then(listener);
   }
+}
+
+/** Compares two states of one source, which have their fields in the same order. */
+function hasSameFields(state: object, oldState: object): boolean {
+  const oldValues = Object.values(oldState);
+  return Object.values(state).every((value, position) => Object.is(value, oldValues[position]));
 }
 
 export type { LiveArguments, LiveMethod, QuorateLiveState, QuorateSource };

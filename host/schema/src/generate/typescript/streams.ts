@@ -1,39 +1,56 @@
-// Server-sent events.
+// Reads server-sent events, the format in which a node streams requests and live answers.
+//
+// An event consists of lines such as `id: 7` and `data: {…}`, and ends with an empty line.
 
 import { QuorateError } from "./errors.ts";
 
-/** A node that is silent for this time is dead, in milliseconds. Idle streams get a line every 5 s. */
+/**
+ * A node that is silent for this time counts as dead, in milliseconds. On an idle stream, a node sends
+ * a comment every 5 s.
+ */
 const SILENCE_MAX = 15_000;
 
 /** An open stream. */
 interface EventSocket {
+  /** The node's URL, without a path. */
   url: string;
   response: globalThis.Response;
+  /** Closes the connection. */
   abort: AbortController;
-  /** Time of the last bytes. */
-  heard?: number;
+  /** Time at which the last bytes arrived. */
+  lastHeard?: number;
 }
 
-/** Reads events, until the connection breaks. */
-async function* serverSentEvents(socket: EventSocket) {
-  const { response, abort } = socket;
-  const reader = response.body?.getReader();
+interface ServerEvent {
+  id: string;
+  /** Empty for an ordinary event. */
+  type: string;
+  data: string;
+}
+
+/** Returns the events of a stream. Ends without an error if the connection breaks or is silent. */
+async function* serverSentEvents(socket: EventSocket): AsyncGenerator<ServerEvent, void, void> {
+  const reader = socket.response.body?.getReader();
+  if (reader === undefined) return;
   const decoder = new TextDecoder();
-  let event = { id: "", type: "", data: "" };
-  let text = "";
-  while (reader !== undefined) {
-    const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
+  let event: ServerEvent = { id: "", type: "", data: "" };
+  let partialLine = "";
+  for (;;) {
+    const silenceTimer = setTimeout(() => socket.abort.abort(), SILENCE_MAX);
     const chunk = await reader.read().catch(() => undefined);
-    clearTimeout(timer);
+    clearTimeout(silenceTimer);
     if (chunk === undefined || chunk.done) return;
-    socket.heard = Date.now();
-    const lines = (text + decoder.decode(chunk.value, { stream: true })).split("\n");
-    text = lines.pop() ?? "";
+    socket.lastHeard = Date.now();
+
+    const lines = (partialLine + decoder.decode(chunk.value, { stream: true })).split("\n");
+    partialLine = lines.pop() ?? "";
     for (const line of lines) {
-      if (line.startsWith("id: ")) event.id = line.slice(4);
-      if (line.startsWith("event: ")) event.type = line.slice(7);
-      if (line.startsWith("data: ")) event.data += line.slice(6);
-      if (line !== "" || event.data === "") continue;
+      if (line.startsWith("id: ")) event.id = line.slice("id: ".length);
+      if (line.startsWith("event: ")) event.type = line.slice("event: ".length);
+      if (line.startsWith("data: ")) event.data += line.slice("data: ".length);
+      const isComplete = line === "" && event.data !== "";
+      if (!isComplete) continue;
+      // A node sends this type if the module cannot convert a request to JSON.
       if (event.type === "error") throw new QuorateError("no-json", event.data, "unknown");
       yield event;
       event = { id: "", type: "", data: "" };
@@ -41,4 +58,4 @@ async function* serverSentEvents(socket: EventSocket) {
   }
 }
 
-export { type EventSocket, SILENCE_MAX, serverSentEvents };
+export { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents };

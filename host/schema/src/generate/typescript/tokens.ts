@@ -1,16 +1,19 @@
 // The tokens of a client, and the users that they name.
 //
-// A command runs as the user who made it, or not at all. So it keeps its first token in all
-// attempts. If a node refuses this token, the command takes a new one only of the same user.
+// A program has a fixed token, or a function that returns the token of the user who is signed in. That
+// user can change while a command is being repeated.
+//
+// A command runs as the user who made it, or not at all. So it keeps its first token in all attempts.
+// If a node refuses that token, the command takes a new token only if it names the same user.
 
 import type { QuorateClientOptions } from "./client.ts";
-import { AttemptFailure } from "./errors.ts";
+import { harmlessFailure } from "./errors.ts";
 
 /** A promise while the token function runs, and `undefined` for a client without a token. */
 type PendingToken = string | undefined | Promise<string>;
 
 class ClientTokens {
-  /** The newest result of the token function. Each one is a new object. */
+  /** The newest result of the token function. It is a new object after each call of the function. */
   newest: { readonly token: string } | undefined;
   private readonly source: QuorateClientOptions["token"];
 
@@ -18,64 +21,76 @@ class ClientTokens {
     this.source = source;
   }
 
+  /** True if the program has a function that can replace a refused token. */
   get isRenewable(): boolean {
     return typeof this.source === "function";
   }
 
-  present(wasRefused: boolean): PendingToken {
+  /** Returns the token for a request. `wasRefused` tells the function not to use its cache. */
+  current({ wasRefused }: { wasRefused: boolean }): PendingToken {
     const { source } = this;
-    return typeof source === "function" ? this.ask(() => source(wasRefused)) : source;
+    if (typeof source !== "function") return source;
+    return this.callTokenFunction(() => source(wasRefused));
   }
 
-  /** Returns the first token of a command. It must be that of `user`, if this is known. */
+  /** Returns the first token of a command. If `user` is known, the token must name that user. */
   first(user: string | undefined): PendingToken {
-    const token = this.present(false);
+    const token = this.current({ wasRefused: false });
     if (user === undefined || typeof token !== "object") return token;
-    return token.then((known) => requireUser(known, user));
+    return token.then((knownToken) => requireUser(knownToken, user));
   }
 
   /**
-   * Replaces the refused token of a command. A token that names no user, such as that of a visitor,
-   * is replaced only at the first attempt. Later, somebody else may have signed in.
+   * Replaces the refused token of a command. A token that names no user, such as that of a visitor, is
+   * replaced only after the first attempt. Later, somebody else may have signed in.
    */
-  async renewed(refused: PendingToken, isFirstAttempt: boolean): Promise<string> {
-    const old = (await refused) ?? "";
-    const token = (await this.present(true)) ?? "";
-    const user = userOf(old);
-    if (token === old || (user === undefined && isFirstAttempt)) return token;
-    return requireUser(token, user);
+  async renewed(
+    refused: PendingToken,
+    { isFirstAttempt }: { isFirstAttempt: boolean },
+  ): Promise<string> {
+    const oldToken = (await refused) ?? "";
+    const newToken = (await this.current({ wasRefused: true })) ?? "";
+    if (newToken === oldToken) return newToken;
+    const user = userOf(oldToken);
+    if (user === undefined && isFirstAttempt) return newToken;
+    return requireUser(newToken, user);
   }
 
-  private async ask(source: () => unknown): Promise<string> {
+  private async callTokenFunction(call: () => unknown): Promise<string> {
     let token: unknown;
     try {
-      token = await source();
+      token = await call();
     } catch (error) {
-      throw new AttemptFailure("no-token", `the token function failed: ${error}`, "call", true);
+      throw harmlessFailure("no-token", `the token function failed: ${error}`, "call");
     }
-    // Without any token, `quorate dev` would take the page for a client.
+    // A visitor needs a token too, because `quorate dev` treats a request without one as a client's.
     if (token === null) token = "visitor";
     if (typeof token !== "string" || token === "") {
-      throw new AttemptFailure("no-token", "the token function returned no token", "call", true);
+      throw harmlessFailure("no-token", "the token function returned no token", "call");
     }
     this.newest = { token };
     return token;
   }
 }
 
+/** Returns `token` if it names `user`, and throws otherwise. */
 function requireUser(token: string, user: string | undefined): string {
   if (user !== undefined && userOf(token) === user) return token;
   const message = "the user who made this command is no longer signed in";
-  throw new AttemptFailure("other-user", message, "call", true);
+  throw harmlessFailure("other-user", message, "call");
 }
 
-/** Returns the subject of a JWT, or the name of a test user. The node checks the token. */
+/**
+ * Returns the subject of a JWT, or the name in a test user's token `dev:NAME?CLAIMS`. This does not
+ * verify the token. The node does that.
+ */
 function userOf(token: string): string | undefined {
   if (token.startsWith("dev:")) return token.slice("dev:".length).split("?")[0];
   try {
-    const claims = token.split(".")[1]?.replace(/-/g, "+").replace(/_/g, "/");
-    const { sub } = JSON.parse(atob(claims ?? ""));
-    return typeof sub === "string" ? sub : undefined;
+    const [, base64Url = ""] = token.split(".");
+    const base64 = base64Url.replace(/-/g, "+").replace(/_/g, "/");
+    const claims = JSON.parse(atob(base64));
+    return typeof claims.sub === "string" ? claims.sub : undefined;
   } catch {
     return undefined;
   }

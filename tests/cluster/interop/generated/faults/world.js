@@ -1,8 +1,13 @@
-// Runs writers in a world of faults, and compares what they were told with the journal of the module.
-// The arguments are a seed, the CLI, Python, and the first ports of two free blocks.
+// Runs six writers with generated clients under random faults, and compares what they were told with what happened.
 //
-// A proxy loses, delays and repeats requests, refuses tokens, and passes some to a node without data. Twice, all
-// writers are suspended until the cluster has forgotten their responses. Their clocks see only seconds of that.
+// The writers (writer.js and writer.py) print the outcome of each command. The module (journal.wat) lists each
+// command that took effect, with its user. At the end, `check` compares the two.
+//
+// Between the writers and the node, a proxy loses, delays and repeats requests, refuses tokens, and passes some
+// requests to a node without data. Twice, all writers are suspended, like a laptop, until the cluster has forgotten
+// their responses. For this, only the node's clock is advanced, so the writers see just a few seconds pass.
+//
+// The arguments are a seed, the path of the CLI, the path of Python, and the first ports of two free blocks.
 
 const assert = require("node:assert");
 const { execFileSync, spawn } = require("node:child_process");
@@ -15,11 +20,14 @@ const { seeded } = require("./relay.js");
 
 const [seed, quorate, python, firstPort, otherPort] = process.argv.slice(2);
 const random = seeded(Number(seed));
+/** The HTTP port of the cluster's only node. */
 const NODE = Number(firstPort) + 50;
+/** The HTTP port of a node that never finds its cluster, and so knows no command. */
 const EMPTY_NODE = Number(otherPort);
 /** Number of requests between two suspends. */
 const ROUND = 250;
 
+/** Starts a process that ends with this one. */
 function start(program, args, options) {
   const child = spawn(program, args, options);
   process.on("exit", () => child.kill("SIGKILL"));
@@ -34,7 +42,7 @@ async function waitFor(what, attempt) {
   assert.fail(`waited in vain until ${what}`);
 }
 
-/** Returns `undefined` if the connection fails. */
+/** Sends a request to a port. Returns `{ head, body }`, or `undefined` if the connection fails. */
 function send(port, { url, headers, body }) {
   return new Promise((resolve) => {
     const options = { host: "127.0.0.1", port, path: url, method: "POST", headers, agent: false };
@@ -44,7 +52,10 @@ function send(port, { url, headers, body }) {
   });
 }
 
+/** How far the node's clock is ahead. */
 let minutes = 0;
+
+/** Writes the file from which libfaketime reads the node's offset in seconds. Each step is a little over a minute. */
 function setClock() {
   writeFileSync("clock.new", `+${61 * minutes}`);
   renameSync("clock.new", "clock");
@@ -54,12 +65,16 @@ const readJournal = () => send(NODE, { url: "/v1/query/all" });
 
 async function startNodes() {
   setClock();
+
+  // The real node runs with the faked clock.
   const library = execFileSync("faketime", ["-f", "+0", "printenv", "LD_PRELOAD"], { encoding: "utf8" });
   const clock = { LD_PRELOAD: library.trim(), FAKETIME_TIMESTAMP_FILE: "clock", FAKETIME_NO_CACHE: "1" };
   const log = openSync("nodes.log", "a");
   const stdio = ["ignore", log, log];
   const flags = ["--nodes", "1", "--module", "journal.wasm", "--data-dir", "data", "--client-port", firstPort];
   start(quorate, ["dev", ...flags], { stdio, env: { ...process.env, ...clock } });
+
+  // The empty node waits for two peers that never start.
   const address = (offset) => `127.0.0.1:${EMPTY_NODE + offset}`;
   const configuration = `
     node = { id = 2, data-dir = "empty" }
@@ -68,11 +83,15 @@ async function startNodes() {
     genesis.module = "journal.wasm"`;
   writeFileSync("empty.toml", configuration);
   start(quorate, ["serve", "--config", "empty.toml"], { stdio });
+
   await waitFor("the node serves", async () => (await readJournal())?.head.statusCode === 200);
   await waitFor("the empty node listens", () => send(EMPTY_NODE, { url: "/" }));
 }
 
-/** Advances the clock of the node, until it runs a command again whose idempotency key lasts for minutes. */
+/**
+ * Advances the node's clock until it has forgotten its short-lived responses. A probe command with a fixed
+ * idempotency key shows that moment, because it then runs again, at another log index.
+ */
 async function forgetResponses() {
   const headers = { authorization: "Bearer dev:probe", "idempotency-key": `quorate-${minutes}` };
   const probe = async () =>
@@ -90,12 +109,16 @@ async function forgetResponses() {
   });
 }
 
+/** Each request that the proxy has handled, as `{ call, isApplied }`. */
 const seen = [];
+/** Until this time, all requests go to the empty node. */
 let outageEnd = 0;
+/** Set around a suspend, so that the writers have commands with an unknown outcome. */
 let losesAllResponses = false;
+/** Set at the end, so that the writers can finish without faults. */
 let isCalm = false;
 
-/** Each of these returns the response that the client gets, if any. */
+/** The faults of a single request. Each returns the response that the client gets, if any. */
 const FAULTS = [
   async function loseRequest() {},
   async function loseResponse(call) {
@@ -119,19 +142,22 @@ const FAULTS = [
   },
 ];
 
+/** Handles a request at the proxy. It refuses the token of 5 % of them, and applies a fault to 20 % of the rest. */
 async function pass(incoming, response) {
   const body = await buffer(incoming).catch(() => undefined);
   if (body === undefined) return;
   const call = { url: incoming.url, headers: incoming.headers, body };
-  let answer;
   if (!isCalm && random() < 0.05) {
     const problem = { type: "urn:quorate:unauthorized", applied: "no" };
     return response.writeHead(401).end(JSON.stringify(problem));
   }
+
+  let answer;
   if (losesAllResponses) await send(NODE, call);
   else if (Date.now() < outageEnd) answer = await send(EMPTY_NODE, call);
   else if (isCalm || random() < 0.8) answer = await send(NODE, call);
   else answer = await FAULTS[Math.floor(random() * FAULTS.length)](call);
+
   seen.push({ call, isApplied: answer?.body.includes('"status":200') });
   if (answer === undefined) response.destroy();
   else response.writeHead(answer.head.statusCode, answer.head.headers).end(answer.body);
@@ -143,6 +169,7 @@ async function startProxy() {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+/** Starts the writers. The last argument for Python is the timeout of a call, in seconds. */
 function startWriters(urls) {
   const commands = [
     ["node", "writer.js", "ordered", seed],
@@ -158,6 +185,7 @@ function startWriters(urls) {
   });
 }
 
+/** Stops the writers while they wait for responses, and continues them when the cluster has forgotten these. */
 async function suspend(writers) {
   losesAllResponses = true;
   const count = seen.length;
@@ -168,7 +196,7 @@ async function suspend(writers) {
   for (const { child } of writers) child.kill("SIGCONT");
 }
 
-/** Sends earlier requests again, as a browser does that wakes. */
+/** Sends 20 applied requests again after their responses have expired, as a browser may when it wakes up. */
 async function repeatOldRequests() {
   await forgetResponses();
   const old = seen.filter(({ isApplied }) => isApplied).slice(-20);
@@ -177,27 +205,35 @@ async function repeatOldRequests() {
   return answers;
 }
 
+/** Compares the writers' records with the journal, whose entries are `[user, command]`, followed by one `null`. */
 function check(records, journal) {
   const effects = journal.filter((entry) => entry !== null && entry[0].id !== "probe");
   const notes = effects.map(([, { note }]) => note);
+  // For each sequence that must be in order, the position in the journal of its latest command.
   const previous = new Map();
   for (const record of records.toSorted((a, b) => a.number - b.number)) {
     const { name, number, user, applied, response } = record;
     const note = `${name} ${number}`;
     const position = notes.indexOf(note);
     const context = JSON.stringify(record);
+
+    // The command took effect at most once, and the writer was told the truth, if anything.
     assert.equal(notes.lastIndexOf(note), position, `it took effect twice: ${context}`);
     if (applied === "yes") assert.deepEqual(response, { note }, context);
     if (applied !== "unknown") assert.equal(position >= 0, applied === "yes", `applied is wrong: ${context}`);
     if (position < 0) continue;
     assert.equal(effects[position][0].id, user, `it ran as another user: ${context}`);
     if (name === "unordered") continue;
-    // Each user has an order of its own, which includes the commands that were given up.
-    for (const order of applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`]) {
+
+    // A writer's successful commands are in order. For each user, so are those whose outcome stayed unknown.
+    const orders = applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`];
+    for (const order of orders) {
       assert.ok(position > (previous.get(order) ?? -1), `it is out of order: ${context}`);
       previous.set(order, position);
     }
   }
+
+  // Only expected errors have occurred, and the faults have not starved any writer.
   const counts = {};
   for (const { name, type = "success" } of records) {
     assert.match(type, /^(success|timeout|aborted|too-late|other-user|unauthorized|too-many-requests)$/);
@@ -216,6 +252,8 @@ async function main() {
     await waitFor("the writers go on", () => seen.length > round * ROUND);
     if (round < 3) await suspend(writers);
   }
+
+  // Let the writers finish, and collect their records.
   isCalm = true;
   writeFileSync("stop", "");
   const records = [];
@@ -223,6 +261,8 @@ async function main() {
     assert.deepEqual(await exit, [0, null]);
     records.push(...(await output).trim().split("\n").map(JSON.parse));
   }
+
+  // Old requests must be refused, and must not appear in the journal a second time.
   const answers = await repeatOldRequests();
   check(records, JSON.parse((await readJournal()).body));
   assert.match(answers, /too-late/, "some repeats were too old for their responses");

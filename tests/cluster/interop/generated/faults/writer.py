@@ -1,4 +1,8 @@
-"""Sends commands until the file `stop` exists, and prints a line for each. See world.js."""
+"""A writer for world.js. It sends commands until the file `stop` exists, and prints the outcome of each as JSON.
+
+The arguments are the writer's name, a seed, the timeout of a call in seconds, and the URLs of the proxies. The name
+chooses between the blocking client and the one for asyncio.
+"""
 
 import asyncio
 import contextlib
@@ -19,6 +23,7 @@ user = "ann"
 
 
 def token():
+    """Returns the token of a test user. The token is renewed every 8 calls, and sometimes another user signs in."""
     global user
     present = f"dev:{user}?renewal={next(tokens) // 8}"
     if choices.random() < 0.2:
@@ -28,6 +33,7 @@ def token():
 
 @contextlib.contextmanager
 def recorded():
+    """Yields the record of the next command, and prints it afterwards, with the error if the command has failed."""
     record = {"name": name, "number": next(numbers), "user": user, "applied": "yes"}
     try:
         yield record
@@ -52,7 +58,8 @@ async def write_in_loop():
             record["response"] = await journal.note(f"{name} {record['number']}")
 
     while not os.path.exists("stop"):
-        await asyncio.gather(*(write() for _ in range(choices.choice([1, 1, 2, 6]))))
+        concurrent = choices.choice([1, 1, 2, 6])
+        await asyncio.gather(*(write() for _ in range(concurrent)))
         await asyncio.sleep(0.1 * choices.random())
 
 

@@ -1,14 +1,24 @@
-// The server answers each call with the first part of its path, and its header `Quorate-Place`.
+// Checks that the generated client for TypeScript sends each call to the partition of its key.
+//
+// The arguments are the URL of the fake server in ../partitions.rs, and the file of golden keys. Partition N is
+// below the path `/pN/`. The server answers each call with that part of the path and the header `Quorate-Place`, as
+// in "p2: 2 of 3".
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { readFileSync } from "node:fs";
 import { Keys } from "./keys";
 
 const [url, file] = process.argv.slice(2);
+
+/** Returns a client for a service with `count` partitions. */
 const client = (count: number) =>
-  new Keys({ partitions: Array.from({ length: count }, (_, at) => `${url}/p${at + 1}/`) });
+  new Keys({ partitions: Array.from({ length: count }, (_, index) => `${url}/p${index + 1}/`) });
+
+/** Turns an exception that `call` throws at once into a rejected promise. */
+const attempt = async (call: () => unknown) => call();
 
 async function main(): Promise<void> {
+  // Each golden key has its partition for several numbers of partitions. An integer is routed like its digits.
   const cases: { key: string; partitions: Record<string, number> }[] = JSON.parse(
     readFileSync(file, "utf8"),
   );
@@ -24,20 +34,27 @@ async function main(): Promise<void> {
     }
   }
 
+  // A time is routed like its microseconds, and a number like the same bigint.
   const keys = client(64);
   deepStrictEqual(await keys.query.time(new Date(42)), await keys.query.integer(42_000n));
   deepStrictEqual(await keys.partitionOf(42).reset(), "p62: 62 of 64");
-  await rejects((async () => keys.partitionOf(2 ** 53))(), { type: "large-number" });
+
+  // Mistakes are refused: an inexact key, a call without a key, and partitions that cannot exist.
+  await rejects(attempt(() => keys.partitionOf(2 ** 53)), { type: "large-number" });
   await rejects(keys.reset(), { type: "partition-needed", applied: "no" });
-  await rejects((async () => keys.session())(), { type: "partition-needed" });
+  await rejects(attempt(() => keys.session()), { type: "partition-needed" });
   await rejects(keys.query.text({} as never), { type: "invalid-payload" });
-  await rejects((async () => keys.partition(0))(), { name: "RangeError" });
-  await rejects((async () => client(65))(), { name: "RangeError" });
+  await rejects(attempt(() => keys.partition(0)), { name: "RangeError" });
+  await rejects(attempt(() => client(65)), { name: "RangeError" });
+
+  // `partitions()` has a client for each partition, which cannot choose another one.
   const all = client(2).partitions();
-  deepStrictEqual(await Promise.all(all.map((it) => it.reset())), ["p1: 1 of 2", "p2: 2 of 2"]);
-  await rejects((async () => keys.partitionOf(new Date() as never))(), { name: "TypeError" });
-  await rejects((async () => keys.partition(2).partitionOf("a"))(), { name: "RangeError" });
-  await rejects((async () => keys.partition(2).partitions())(), { name: "RangeError" });
+  deepStrictEqual(await Promise.all(all.map((partition) => partition.reset())), ["p1: 1 of 2", "p2: 2 of 2"]);
+  await rejects(attempt(() => keys.partitionOf(new Date() as never)), { name: "TypeError" });
+  await rejects(attempt(() => keys.partition(2).partitionOf("a")), { name: "RangeError" });
+  await rejects(attempt(() => keys.partition(2).partitions()), { name: "RangeError" });
+
+  // A client without partitions sends no place.
   deepStrictEqual(await new Keys(`${url}/alone`).reset(), "alone: ");
 }
 void main();

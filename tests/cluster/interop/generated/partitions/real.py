@@ -1,4 +1,7 @@
-# Runs after real.ts, which has left 7 for alice in the first partition, and 5 for bob in the second.
+# Uses the generated client for Python with three real partitions of the template `partitioned`, a bank.
+#
+# The arguments are the URLs of the partitions. This runs after real.ts, which has left 7 for alice in the first
+# partition, and 5 for bob in the second.
 
 import asyncio
 import sys
@@ -10,6 +13,8 @@ from bank import QuorateError
 
 urls = sys.argv[1:]
 bank = Bank(partitions=urls)
+
+# A live query and a command for the same key meet at one partition.
 live = bank.live.balance(account="bob")
 assert next(live) == 5
 assert bank.deposit(account="bob", amount=1) == 6
@@ -18,6 +23,7 @@ live.close()
 
 
 async def with_asyncio() -> None:
+    """Concurrent commands for different keys go to different partitions."""
     client = AsyncBank(partitions=urls)
     deposits = [client.deposit(account=account, amount=1) for account in ("alice", "bob")]
     assert await asyncio.gather(*deposits) == [8, 7]
@@ -27,6 +33,7 @@ async def with_asyncio() -> None:
 
 
 def is_refused(call: Callable[[], object]) -> bool:
+    """Returns whether a node refuses the call because it is not the partition that the client expects."""
     try:
         call()
     except QuorateError as error:
@@ -35,6 +42,7 @@ def is_refused(call: Callable[[], object]) -> bool:
 
 
 def check_refusals(partitions: list[str]) -> None:
+    """Checks that each kind of call is refused if the list of partitions is wrong."""
     wrong = Bank(partitions=partitions)
     assert is_refused(lambda: wrong.deposit(account="alice", amount=1))
     assert is_refused(wrong.partition(1).query.total)
@@ -43,7 +51,11 @@ def check_refusals(partitions: list[str]) -> None:
 
 
 asyncio.run(with_asyncio())
+
+# Three mistakes: partitions given as the nodes of one cluster, a missing partition, and two that are swapped.
 assert is_refused(Bank(*urls).query.total)
 check_refusals(urls[:2])
 check_refusals([urls[1], urls[0], urls[2]])
-assert [it.query.total() for it in bank.partitions()] == [8, 7, 0]
+
+# No refused command has taken effect.
+assert [partition.query.total() for partition in bank.partitions()] == [8, 7, 0]

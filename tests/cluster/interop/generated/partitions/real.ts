@@ -1,4 +1,6 @@
-// The arguments are three partitions of the template `partitioned`. alice is in the first, and bob in the second.
+// Uses the generated client for TypeScript with three real partitions of the template `partitioned`, a bank.
+//
+// The arguments are the URLs of the partitions. alice is in the first, and bob in the second.
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { Counter as Bank, QuorateStore } from "./bank";
@@ -7,15 +9,18 @@ async function main(): Promise<void> {
   const urls = process.argv.slice(2);
   const bank = new Bank({ partitions: urls });
   await Promise.all(["alice", "bob"].map((account) => bank.open({ account })));
+
+  // A live query and a command for the same key meet at one partition.
   const live = bank.live.balance({ account: "bob" });
   deepStrictEqual((await live.next()).value, 0);
   await bank.deposit({ account: "bob", amount: 5 });
   deepStrictEqual((await live.next()).value, 5);
   await live.return();
 
-  // The hooks for React read these sources.
+  // The hooks for React read from this store. Follow alice's balance and each partition's total, and wait for their
+  // data.
   const store = new QuorateStore(bank);
-  const totals = bank.partitions().map((it) => store.query(it.live.total));
+  const totals = bank.partitions().map((partition) => store.query(partition.live.total));
   const sources = [store.query(bank.live.balance, { account: "alice" }), ...totals];
   const stops: (() => void)[] = [];
   for (const source of sources) {
@@ -23,15 +28,20 @@ async function main(): Promise<void> {
       stops.push(source.subscribe(() => source.get().data !== undefined && resolve()));
     });
   }
+
+  // When a command returns, the store shows its effect. A query without a key needs an explicit partition.
   await store.run(bank.deposit, { account: "alice", amount: 7 });
-  deepStrictEqual(sources.map((it) => it.get().data), [7, 7, 5, 0]);
+  deepStrictEqual(sources.map((source) => source.get().data), [7, 7, 5, 0]);
   deepStrictEqual(store.query(bank.live.total).key.includes("has no key"), true);
   store.close();
   for (const stop of stops) stop();
 
+  // The module refuses a key of another partition. Three partitions cannot be used as the nodes of one cluster.
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
   await rejects((async () => new Bank(urls.slice(0, 1)).partitions())(), { name: "RangeError" });
+
+  // Each kind of call is refused if a partition is missing, or if two are swapped.
   for (const partitions of [urls.slice(0, 2), [urls[1], urls[0], urls[2]]]) {
     const wrong = new Bank({ partitions });
     const refusal = { type: "wrong-place", applied: "no" };

@@ -1,4 +1,8 @@
-"""Uses kv in each way. through.ts describes the arguments."""
+"""Uses kv through proxies with the generated clients for Python. See ../proxies.rs.
+
+The arguments are URLs: of a server that never answers, of a slow proxy, of a node, and of the proxies for that
+node.
+"""
 
 import asyncio
 import contextlib
@@ -21,7 +25,9 @@ def refused_as_too_large() -> Iterator[None]:
 
 
 def use_each_way(url: str) -> None:
-    kv, key = Kv(url), f"py {url}"
+    """Checks that commands, live queries, streams and refusals all pass through `url`."""
+    kv = Kv(url)
+    key = f"py {url}"
     kv.set(key=key, value="0")
     live = kv.live.get(key=key)
     assert next(live) == "0"
@@ -30,6 +36,8 @@ def use_each_way(url: str) -> None:
     kv.set(key=key, value="1")
     assert next(live) == "1"
     assert next(stream) == {"value": {"key": key, "value": "1"}}
+
+    # A command that is too large is certainly not applied, whoever refuses it.
     for mebibytes in (3, 40):
         value = "v" * (mebibytes << 20)
         with refused_as_too_large():
@@ -39,7 +47,11 @@ def use_each_way(url: str) -> None:
 
 
 async def pass_slow_and_silent_nodes(url: str) -> None:
-    """The timeout is shorter than the time after which a client gives a connection up."""
+    """Checks that calls wait for a slow node, and move on from a silent one.
+
+    The timeout is shorter than the time after which a client drops a connection, so the client must move on
+    earlier.
+    """
     blocking = [Kv(silent, url, timeout=14) for _ in range(2)]
     await asyncio.gather(
         AsyncKv(slow, slow).set(key="py", value="1"),

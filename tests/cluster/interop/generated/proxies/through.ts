@@ -1,11 +1,14 @@
-// Uses kv in each way. The arguments are the URL of a server that never answers, that of a slow proxy, and
-// those of a node and of its other proxies.
+// Uses kv through proxies with the generated client for TypeScript. See ../proxies.rs.
+//
+// The arguments are URLs: of a server that never answers, of a slow proxy, of a node, and of the proxies for that
+// node.
 
 import { rejects, deepStrictEqual as same } from "node:assert";
 import Kv from "./client";
 
 const [silent = "", slow = "", ...urls] = process.argv.slice(2);
 
+/** Checks that commands, live queries, streams and refusals all pass through `url`. */
 async function useEachWay(url: string): Promise<void> {
   const kv = new Kv(url);
   const key = `ts ${url}`;
@@ -18,14 +21,19 @@ async function useEachWay(url: string): Promise<void> {
   same((await live.next()).value, "1");
   same((await stream.next()).value, { value: { key, value: "1" } });
   await Promise.all([live.return(), stream.return()]);
-  // The client itself refuses only the last one, because it counts characters.
+
+  // A command that is too large is certainly not applied. The client itself refuses only the last of these, because
+  // it counts characters and not bytes.
   for (const value of ["v".repeat(2 << 20), "€".repeat(3 << 20), "v".repeat(40 << 20)]) {
     const large = kv.set({ key, value });
     await rejects(large, { type: "too-large", applied: "no" });
   }
 }
 
-/** Each limit is shorter than the time after which a client gives a connection up. */
+/**
+ * Checks that each kind of call moves on from a silent node. The timeout is shorter than the time after which a
+ * client drops a connection, so the client must move on earlier.
+ */
 async function passSilentNode(url: string): Promise<void> {
   const client = () => new Kv([silent, url]);
   const limit = { timeout: 14_000 };
@@ -37,14 +45,16 @@ async function passSilentNode(url: string): Promise<void> {
 }
 
 async function main(): Promise<void> {
+  // A command to a slow node takes effect once, and gets its own response.
   const patient = new Kv([slow, slow]).compareAndSet({ key: "slow ts", expected: null, value: "1" });
   same(await patient, { swapped: true, previous: null });
+
   for (const url of urls) await useEachWay(url);
   await passSilentNode(urls[0] ?? "");
   hasFinished = true;
 }
 
-// Node.js ends without an error if a promise can never settle.
+// Fail if `main` never finishes. Node.js would end without an error if a promise can never settle.
 let hasFinished = false;
 process.on("exit", () => same(hasFinished, true));
 AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));

@@ -1,4 +1,8 @@
-"""Checks the dates of the client for module.ts. The argument is the URL of a node."""
+"""Checks how the generated client for Python converts timestamps to `datetime` and back.
+
+The argument is the URL of a node with module.ts. Its query `time` turns milliseconds into a timestamp, and `millis`
+does the opposite.
+"""
 
 import sys
 from datetime import UTC, datetime, timedelta, timezone
@@ -7,16 +11,21 @@ from typing import Any
 from client import QuorateError, Shop
 
 shop = Shop(sys.argv[1])
+
+# Microseconds survive in both directions, in any time zone, and in live queries.
 time = shop.query.time(millis=1500.25)
 assert time == datetime(1970, 1, 1, 0, 0, 1, 500250, UTC)
 assert shop.query.millis(time=time.astimezone(timezone(timedelta(hours=2)))) == 1500.25
 assert next(shop.live.millis(time=time)) == 1500.25
 assert next(shop.live.time(millis=1500.25)) == time
+
+# Timestamps are also found inside a union and an array.
 event: Any = {"name": "a", "times": [datetime.now(UTC), None]}
 assert shop.echo(event) == event
 
 
 def failure(query: Any, **args: object) -> str:
+    """Returns the type of a node's error, or "refused" if the client itself refuses the arguments."""
     try:
         return f"the answer {query(**args)}"
     except QuorateError as error:
@@ -25,6 +34,9 @@ def failure(query: Any, **args: object) -> str:
         return "refused"
 
 
+# Numbers, a time without a zone, and a time before 1970 are not timestamps.
 for wrong in (1500, 1.5, time.replace(tzinfo=None), time - timedelta(days=1)):
     assert failure(shop.query.millis, time=wrong) == "refused", wrong
+
+# This timestamp is beyond the range of `datetime`.
 assert failure(shop.query.time, millis=8.7e15) == "large-number"

@@ -1,12 +1,17 @@
-// Notes of users, for react.js.
+// The module that page.tsx and dates.py call. react.js builds it.
+//
+// Each user has a set of notes, which are just numbers. Other functions convert timestamps.
 
 import { command, defineModule, map, query, t } from "quorate";
 
+/** The key is the user and the note's number. The value repeats the number. */
 const notes = map("notes", t.tuple(t.string(), t.uint()), t.uint());
+/** Only the second variant has timestamps, so a client must find the right variant to convert them. */
 const Event = t.union(
   t.object({ name: t.string() }),
   t.object({ name: t.string(), times: t.array(t.timestamp().nullable()) }),
 );
+/** Opens a function to all users. */
 const allow = () => true;
 
 export default defineModule({
@@ -19,15 +24,18 @@ export default defineModule({
         for (const id of remove) notes.delete(cx, [cx.user?.id ?? "", id]);
       },
     }),
+    // Users may not call this.
     closed: command({ handler() {} }),
     echo: command({ args: Event, returns: Event, allow, handler: (_, event) => event }),
   },
   queries: {
+    // All notes of the user.
     all: query({
       returns: t.array(t.uint()),
       allow,
       handler: (cx) => notes.values(cx, { prefix: [cx.user?.id ?? ""] }).toArray(),
     }),
+    // The same notes, in pages of three.
     notes: query({
       args: { after: t.string().nullable(), until: t.string().nullable() },
       returns: t.page(t.uint()),

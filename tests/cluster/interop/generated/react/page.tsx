@@ -1,4 +1,8 @@
-// Checks the hooks in a browser, against module.ts. react.js calls `check`.
+// Checks the generated hooks for React in a browser, against module.ts. react.js bundles this file, and calls
+// `check`.
+//
+// The component `Probe` uses every hook, and records their results at each render. The checks call the hooks
+// through the latest record, and also look at earlier records, because no render may ever show wrong data.
 
 import { type ComponentType, lazy, StrictMode, Suspense, useLayoutEffect } from "react";
 import { flushSync } from "react-dom";
@@ -6,13 +10,16 @@ import { createRoot, hydrateRoot } from "react-dom/client";
 import { renderToString } from "react-dom/server";
 import Shop, { QuorateProvider, QuorateStore, skip, useCommand, useConnection, useLive, usePages } from "./client";
 
+/** Throws unless both values have the same JSON. */
 function same(actual: unknown, expected: unknown): void {
   const [left, right] = [JSON.stringify(actual), JSON.stringify(expected)];
   if (left !== right) throw new Error(`${left} is not ${right}`);
 }
 
+/** Returns the type of the error with which a call fails. */
 const typeOf = (call: Promise<unknown>) => call.then(String, (error) => error.type);
 
+/** Uses each hook. `useCommand` returns a pair: the function to call, and its state. */
 function useAll(shop: Shop) {
   return {
     all: useLive(shop.live.all),
@@ -29,6 +36,8 @@ function useAll(shop: Shop) {
 
 /** The results of the hooks in each render that has reached the page. */
 const renders: ReturnType<typeof useAll>[] = [];
+/** Returns the results of the latest render. */
+
 const shown = () => renders[renders.length - 1];
 
 function Probe({ shop }: { shop: Shop }) {
@@ -44,6 +53,7 @@ async function until(condition: () => unknown): Promise<void> {
   }
 }
 
+/** Timestamps become `Date`s that keep their microseconds. Invalid ones are refused. */
 async function checkDates(shop: Shop): Promise<void> {
   const time = await shop.query.time({ millis: 1500.25 });
   same([time.getTime(), time.microseconds, await shop.query.millis({ time })], [1500, 250, 1500.25]);
@@ -57,44 +67,62 @@ async function checkDates(shop: Shop): Promise<void> {
   same(await typeOf(shop.query.time({ millis: 8.7e15 })), "large-number");
 }
 
-/** Changes random notes, beside a model. In every render, the list must be the start of an answer of `all`. */
+/**
+ * Changes random notes, and compares both hooks with a set. In every render, the items of `usePages` must be the
+ * start of some answer of the query `all`.
+ */
 async function checkPages(seed: number): Promise<void> {
+  // Random numbers from the seed (the Park-Miller generator).
   let state = (seed % 2147483646) + 1;
   const below = (limit: number) => {
     state = (state * 48271) % 2147483647;
     return state % limit;
   };
-  const some = () => Array.from({ length: below(12) }, () => below(50));
+  const someIds = () => Array.from({ length: below(12) }, () => below(50));
+
   const model = new Set(shown().all.data);
   const first = renders.length;
   for (let step = 0; step < 30; step++) {
-    const [add, remove] = [some(), step % 10 === 9 ? [...model].slice(3) : some()];
+    const add = someIds();
+    // Every tenth step removes nearly all notes.
+    const remove = step % 10 === 9 ? [...model].slice(3) : someIds();
     for (const id of add) model.add(id);
     for (const id of remove) model.delete(id);
     const last = shown().pages.items.at(-1) ?? -1;
     if (below(3) === 0) shown().pages.loadMore();
     await shown().change[0]({ add, remove });
+
+    // When the command has returned, both hooks show its effect.
     const sorted = [...model].sort((a, b) => a - b);
     const { items } = shown().pages;
     same([shown().all.data, items], [sorted, sorted.slice(0, items.length)]);
-    // The end of the list stays in place.
+    // The list still reaches as far as before: the first note that is not loaded lies beyond its old end.
     same((sorted[items.length] ?? Infinity) > last, true);
   }
+
+  // Load all remaining pages.
   await until(() => shown().pages.loadMore() ?? shown().pages.isDone);
   same(shown().pages.items, shown().all.data);
+
+  // Equal queries share one result, and no render has mixed pages from different states.
   const answers = renders.map(({ all }) => `${all.data},`);
   for (const { all, again, pages } of renders.slice(first)) {
     same(all === again, true);
-    same(pages.items.length === 0 || answers.some((it) => it.startsWith(`${pages.items},`)), true);
+    same(pages.items.length === 0 || answers.some((answer) => answer.startsWith(`${pages.items},`)), true);
   }
 }
 
-/** A part of the page is hydrated after the live answers have come. */
+/**
+ * Renders on the server with old data, and hydrates one part only after live answers have come. React must not
+ * complain.
+ */
 async function checkHydration(url: string): Promise<void> {
   const shop = new Shop(url, { token: "dev:carl" });
   await shop.change({ add: [1], remove: [] });
-  const [all, page] = [await shop.query.all(), await shop.query.notes({ after: null, until: null })];
+  const all = await shop.query.all();
+  const page = await shop.query.notes({ after: null, until: null });
   await shop.change({ add: [2], remove: [] });
+
   function Notes() {
     const { data } = useLive(shop.live.all, undefined, { initial: all });
     const { items } = usePages(shop.live.notes, undefined, { initial: page });
@@ -111,9 +139,13 @@ async function checkHydration(url: string): Promise<void> {
       </QuorateProvider>
     </StrictMode>
   );
+
+  // The server shows only the initial data.
   const element = document.createElement("div");
   element.innerHTML = renderToString(app(Notes));
   same(element.textContent, "[1 1 undefined undefined]".repeat(2));
+
+  // `Late` loads only when the first part shows the live answers.
   const live = "[1,2 1,2 1,2 true]";
   const Late = lazy(() => until(() => element.textContent?.startsWith(live)).then(() => ({ default: Notes })));
   const errors: string[] = [];
@@ -123,21 +155,25 @@ async function checkHydration(url: string): Promise<void> {
   root.unmount();
 }
 
-/** The token of a command comes only after another user has signed in. */
+/** The token of a command comes only after another user has signed in. The command must not run as that user. */
 async function checkLateToken(url: string): Promise<void> {
   let token = Promise.resolve("dev:dora");
   const shop = new Shop(url, { token: () => token });
   const store = new QuorateStore(shop);
   const add = (id: number) => store.run(shop.change, { add: [id], remove: [] });
   await add(1);
+
   token = new Promise((resolve) => setTimeout(resolve, 10, "dev:emil"));
   const late = typeOf(add(2));
   store.close();
   same([await late, await typeOf(add(3)), await shop.query.all()], ["other-user", "other-user", []]);
+
+  // A new store belongs to the new user.
   await new QuorateStore(shop).run(shop.change, { add: [4], remove: [] });
   same(await shop.query.all(), [4]);
 }
 
+/** Runs all checks against the node at `url`. */
 async function check([url, seed]: [string, number]): Promise<void> {
   let user = "ann";
   const shop = new Shop(url, { token: () => `dev:${user}` });
@@ -152,25 +188,34 @@ async function check([url, seed]: [string, number]): Promise<void> {
         </StrictMode>,
       ),
     );
+
   await checkDates(shop);
   await checkHydration(url);
   await checkLateToken(url);
+
+  // The first render has no notes. A skipped query has no data, and an invalid one has its error.
   render();
   await until(() => shown().pages.isDone && shown().connection.isConnected);
   same([shown().all.data, shown().skipped.data, shown().invalid.error?.type], [[], null, "invalid-payload"]);
 
+  // When a command returns, the hooks already show its effect.
   await shown().wrapped[0](7);
   same([shown().all.data, shown().pages.items], [[7], [7]]);
-  // This command changes no answer.
+
+  // A command that changes no answer must also stop being pending.
   const call = shown().wrapped[0](7);
   await until(() => shown().wrapped[1].isPending);
   await call;
   await until(() => !shown().wrapped[1].isPending);
+
+  // A refusal reaches both the caller and the state of the hook.
   same(await typeOf(shown().closed[0]()), "forbidden");
   await until(() => shown().closed[1].error);
+
   await checkPages(seed);
   await shown().wrapped[0](7);
 
+  // After another user signs in, no render shows ann's notes or her error.
   const first = renders.length;
   user = "bob";
   render();

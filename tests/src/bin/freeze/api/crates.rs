@@ -1,4 +1,8 @@
-//! Finds the names under which the public crates export items.
+//! Reads rustdoc's JSON output, and finds the paths under which the public crates export their items.
+//!
+//! Rustdoc writes one file for each crate. In it, `index` maps an id to an item, and `paths` maps an id to the
+//! path at which the item is defined. That path is often private, and the item is re-exported elsewhere.
+//! Ids are valid only in their own file, so an item of another crate is looked up by its [`Definition`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -7,23 +11,28 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
+/// Returns the elements of a JSON array. Any other value has none.
 pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the content of a JSON string. Any other value gives an empty string.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Returns the variant and the content of an enum in rustdoc's JSON.
+/// Returns the name and the content of an enum variant, which rustdoc writes as `{"name": content}` or as `"name"`.
 pub(super) fn variant(value: &Value) -> (&str, &Value) {
-    let entry = value.as_object().and_then(|object| object.iter().next());
-    entry.map_or_else(|| (text(value), &Value::Null), |(name, content)| (name, content))
+    match value.as_object().and_then(|object| object.iter().next()) {
+        Some((name, content)) => (name.as_str(), content),
+        None => (text(value), &Value::Null),
+    }
 }
 
-/// An item, and the documentation of the crate that defines it. Ids are valid only there.
+/// An item, such as a function or a struct.
 #[derive(Clone, Copy)]
 pub(super) struct Item<'a> {
+    /// The JSON of the whole crate that defines the item. The ids in `json` refer to it.
     documentation: &'a Value,
     pub(super) json: &'a Value,
 }
@@ -33,8 +42,16 @@ impl<'a> Item<'a> {
         text(&self.json["name"])
     }
 
-    pub(super) fn inner(self) -> (&'a str, &'a Value) {
-        variant(&self.json["inner"])
+    /// Returns rustdoc's name for the kind of the item, such as `struct` or `assoc_type`.
+    pub(super) fn kind(self) -> &'a str {
+        let (kind, _) = variant(&self.json["inner"]);
+        kind
+    }
+
+    /// Returns the fields that depend on the kind, such as the signature of a function.
+    pub(super) fn details(self) -> &'a Value {
+        let (_, details) = variant(&self.json["inner"]);
+        details
     }
 
     /// Returns another item of the same crate, unless it is private or hidden.
@@ -42,21 +59,37 @@ impl<'a> Item<'a> {
         Some(Self { json: self.documentation["index"].get(id.to_string())?, ..self })
     }
 
+    /// Like [`Self::other`], for an array of ids.
     pub(super) fn others(self, ids: &'a Value) -> impl Iterator<Item = Self> {
         list(ids).iter().filter_map(move |id| self.other(id))
     }
 
-    /// Returns the path at which an item is defined, which may be private, and its kind.
+    /// Returns where the item with this id is defined.
     fn definition(self, id: &Value) -> Option<Definition> {
         let summary = self.documentation["paths"].get(id.to_string())?;
         let path = list(&summary["path"]).iter().map(|part| text(part).to_owned()).collect();
-        Some((path, text(&summary["kind"]).to_owned()))
+        Some(Definition { path, kind: text(&summary["kind"]).to_owned() })
     }
 }
 
-type Definition = (Vec<String>, String);
+/// Identifies an item across crates.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Definition {
+    /// Starts with the name of the crate, and may lead through private modules.
+    path: Vec<String>,
+    /// Items of different kinds, such as a macro and a trait, can share a path.
+    kind: String,
+}
 
+/// The result of [`Crates::walk`]. The fields are those of [`Crates`].
+struct Exports {
+    names: BTreeSet<String>,
+    paths: BTreeMap<Definition, String>,
+}
+
+/// The documentation of Quorate's crates, and what the public ones export.
 pub(super) struct Crates {
+    /// Rustdoc's JSON, by the name of the crate.
     documentation: BTreeMap<String, Value>,
     /// All public paths.
     pub(super) names: BTreeSet<String>,
@@ -65,6 +98,7 @@ pub(super) struct Crates {
 }
 
 impl Crates {
+    /// Reads the JSON files of these packages from `directory`.
     pub(super) fn read(directory: &Path, public: &[&str], internal: &[&str]) -> Result<Self> {
         let mut documentation = BTreeMap::new();
         for name in public.iter().chain(internal).map(|name| name.replace('-', "_")) {
@@ -73,41 +107,56 @@ impl Crates {
             documentation.insert(name, serde_json::from_slice(&json)?);
         }
         let mut crates = Self { documentation, names: BTreeSet::new(), paths: BTreeMap::new() };
-        (crates.names, crates.paths) = crates.walk(public).context("unknown JSON of rustdoc")?;
+        let exports = crates.walk(public).context("unknown JSON of rustdoc")?;
+        crates.names = exports.names;
+        crates.paths = exports.paths;
         Ok(crates)
     }
 
-    fn walk(&self, public: &[&str]) -> Option<(BTreeSet<String>, BTreeMap<Definition, String>)> {
-        let (mut names, mut paths) = (BTreeSet::new(), BTreeMap::new());
+    /// Visits the public modules breadth-first, so the first path that leads to an item is its shortest one.
+    fn walk(&self, public: &[&str]) -> Option<Exports> {
+        let mut names = BTreeSet::new();
+        let mut paths = BTreeMap::new();
         let mut modules = VecDeque::new();
         for name in public.iter().map(|name| name.replace('-', "_")) {
-            let root = self.find(&(vec![name.clone()], "module".to_owned()))?;
-            modules.push_back((name, root));
+            let root = Definition { path: vec![name.clone()], kind: "module".to_owned() };
+            modules.push_back((name, self.find(&root)?));
         }
+
         while let Some((parent, module)) = modules.pop_front() {
-            for item in module.others(&module.inner().1["items"]) {
-                let (name, id, is_glob) = match item.inner() {
-                    ("use", used) => (text(&used["name"]), &used["id"], used["is_glob"] == true),
-                    ("extern_crate", _) => continue,
-                    _ => (item.name(), &item.json["id"], false),
+            for item in module.others(&module.details()["items"]) {
+                let details = item.details();
+                let (name, id) = match item.kind() {
+                    "use" => (text(&details["name"]), &details["id"]),
+                    "extern_crate" => continue,
+                    _ => (item.name(), &item.json["id"]),
                 };
+                // `pub use other::*` exports the items of `other` directly below the parent.
+                let is_glob = item.kind() == "use" && details["is_glob"] == true;
                 let path = if is_glob { parent.clone() } else { format!("{parent}::{name}") };
                 names.insert(path.clone());
+
                 let Some(definition) = item.definition(id) else { continue };
-                match self.find(&definition) {
-                    Some(below) if definition.1 == "module" => modules.push_back((path, below)),
-                    _ if is_glob => {}
-                    _ => drop(paths.entry(definition).or_insert(path)),
+                if definition.kind == "module"
+                    && let Some(submodule) = self.find(&definition)
+                {
+                    modules.push_back((path, submodule));
+                } else if !is_glob {
+                    paths.entry(definition).or_insert(path);
                 }
             }
         }
-        Some((names, paths))
+        Some(Exports { names, paths })
     }
 
-    fn find(&self, (path, kind): &Definition) -> Option<Item<'_>> {
+    /// Returns the item in the crate that defines it, if that is one of Quorate's crates.
+    fn find(&self, definition: &Definition) -> Option<Item<'_>> {
+        let Definition { path, kind } = definition;
         let documentation = self.documentation.get(path.first()?)?;
-        let is_it = |it: &Value| it["kind"] == *kind && list(&it["path"]) == &path[..];
-        let (id, _) = documentation["paths"].as_object()?.iter().find(|(_, it)| is_it(it))?;
+        let is_wanted =
+            |summary: &Value| summary["kind"] == *kind && list(&summary["path"]) == &path[..];
+        let summaries = documentation["paths"].as_object()?;
+        let (id, _) = summaries.iter().find(|(_, summary)| is_wanted(summary))?;
         Some(Item { documentation, json: documentation["index"].get(id)? })
     }
 
@@ -117,10 +166,12 @@ impl Crates {
         items.filter_map(|(definition, path)| Some((path.as_str(), self.find(definition)?)))
     }
 
-    /// Returns a path by which programs can name an item, if there is one.
-    pub(super) fn path(&self, user: Item<'_>, id: &Value) -> Option<String> {
-        let definition = user.definition(id)?;
-        let (parts, name) = (&definition.0, definition.0.last()?);
+    /// Returns a path by which programs can name the item `id`, if there is one. `context` is any item of the
+    /// crate in whose JSON the id appears.
+    pub(super) fn path(&self, context: Item<'_>, id: &Value) -> Option<String> {
+        let definition = context.definition(id)?;
+        let parts = &definition.path;
+        let name = parts.last()?;
         // Other crates define their items in private modules too, and export them near the root.
         match parts[0].as_str() {
             "core" | "alloc" | "std" => Some(format!("std::{}::{name}", parts[1])),

@@ -1,4 +1,8 @@
-//! Writes the code that uses one public item.
+//! Generates the code that uses one public item.
+//!
+//! The code consists of independent pieces, most of them a function `f` that only has to compile. For example,
+//! `pub fn len(&self) -> usize` of a type `Map` gives `fn f<'own>(a0: &'own Map) -> usize { <Map>::len(a0) }`.
+//! A piece is `None`, and is left out, if it would have to name something that has no public path.
 
 use std::collections::BTreeMap;
 
@@ -11,134 +15,184 @@ use super::syntax::{Generics, Syntax, angled};
 const IGNORED_TRAITS: [&str; 6] =
     ["Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin", "UnwindSafe", "Drop"];
 
-/// A macro or the library implements these traits, so they may gain members.
+/// Programs never implement these traits by hand: a macro or the library does. So they may gain members.
 const IMPLEMENTED_FOR_PROGRAMS: [&str; 2] = ["NamedError", "Payload"];
 
-/// Returns pieces of code, each with functions and types of its own.
+/// Returns the pieces of code for the item that is exported as `path`. Each piece needs a scope of its own.
 pub(super) fn uses(crates: &Crates, path: &str, item: Item<'_>) -> Vec<String> {
-    let syntax = Syntax { crates, item, own: "Self", elided: "" };
-    let (kind, inner) = item.inner();
-    let uses = match kind {
-        "function" | "constant" => vec![member(syntax, &Generics::default(), path, item)],
-        "struct" | "enum" => {
-            let mut uses = vec![shape(syntax, path)];
-            let blocks: Vec<_> = item.others(&inner["impls"]).map(|it| it.inner().1).collect();
-            uses.extend(blocks.iter().flat_map(|block| inherent_members(syntax, block)));
-            uses.extend(implemented_traits(syntax, &blocks));
-            uses
-        }
-        "trait" => {
-            let mut uses = trait_members(syntax, path).unwrap_or_default();
-            if !IMPLEMENTED_FOR_PROGRAMS.contains(&item.name()) {
-                uses.push(implementation(syntax, path));
-            }
-            // Implementations for Quorate's own types are listed with the types.
-            let blocks = item.others(&inner["implementations"]).map(|it| it.inner().1);
-            let is_own = |block: &Value| {
-                syntax.of_type(&block["for"]).is_some_and(|it| it.starts_with("quorate"))
-            };
-            let blocks: Vec<_> = blocks.filter(|block| !is_own(block)).collect();
-            uses.extend(implemented_traits(syntax, &blocks));
-            uses
-        }
-        "type_alias" => vec![alias(syntax, path)],
+    let syntax = Syntax { crates, item, self_type: "Self", elided: "" };
+    let pieces = match item.kind() {
+        "function" | "constant" => vec![use_member(syntax, &Generics::default(), path, item)],
+        "struct" | "enum" => use_type(syntax, path),
+        "trait" => use_trait(syntax, path),
+        "type_alias" => vec![use_alias(syntax, path)],
         _ => Vec::new(),
     };
-    uses.into_iter().flatten().collect()
+    pieces.into_iter().flatten().collect()
 }
 
+/// Matches a struct or an enum, uses its methods and constants, and requires its traits.
+fn use_type(syntax: Syntax<'_>, path: &str) -> Vec<Option<String>> {
+    let item = syntax.item;
+    let blocks: Vec<_> = item.others(&item.details()["impls"]).map(Item::details).collect();
+
+    let mut pieces = vec![match_type(syntax, path)];
+    for block in &blocks {
+        pieces.extend(use_inherent_members(syntax, block));
+    }
+    pieces.extend(require_traits(syntax, &blocks));
+    pieces
+}
+
+/// Uses the members of a trait, implements it, and requires its implementations for foreign types.
+fn use_trait(syntax: Syntax<'_>, path: &str) -> Vec<Option<String>> {
+    let item = syntax.item;
+    let mut pieces = use_trait_members(syntax, path).unwrap_or_default();
+    if !IMPLEMENTED_FOR_PROGRAMS.contains(&item.name()) {
+        pieces.push(implement_trait(syntax, path));
+    }
+
+    // `use_type` covers the implementations for Quorate's own types.
+    let is_for_own_type = |block: &Value| {
+        syntax.of_type(&block["for"]).is_some_and(|owner| owner.starts_with("quorate"))
+    };
+    let blocks = item.others(&item.details()["implementations"]).map(Item::details);
+    let foreign_blocks: Vec<_> = blocks.filter(|block| !is_for_own_type(block)).collect();
+    pieces.extend(require_traits(syntax, &foreign_blocks));
+    pieces
+}
+
+/// Prints a function named `f`. `signature` has its parameters and its return type.
 fn function(generics: &Generics, signature: &str, body: &str) -> String {
     format!("fn f{}{signature}{} {{ {body} }}", generics.declaration(), generics.where_clause())
 }
 
-fn alias(syntax: Syntax<'_>, path: &str) -> Option<String> {
-    let inner = syntax.item.inner().1;
-    let (generics, target) =
-        (syntax.generics(&inner["generics"])?, syntax.of_type(&inner["type"])?);
-    Some(function(&generics, &format!("(it: {path}{}) -> {target}", generics.arguments()), "it"))
+/// Converts a type alias to the type that it stands for.
+fn use_alias(syntax: Syntax<'_>, path: &str) -> Option<String> {
+    let alias = syntax.item.details();
+    let generics = syntax.generics(&alias["generics"])?;
+    let target = syntax.of_type(&alias["type"])?;
+    let signature = format!("(it: {path}{}) -> {target}", generics.arguments());
+    Some(function(&generics, &signature, "it"))
 }
 
-/// Calls a function, or reads a constant. `outer` are the generics of its type or trait.
-fn member(syntax: Syntax<'_>, outer: &Generics, path: &str, item: Item<'_>) -> Option<String> {
-    let (kind, inner) = item.inner();
-    if kind != "function" {
-        // Programs store and compare numbers such as error codes.
-        let value = text(&inner["value"]);
-        let is_code = value.starts_with("0x") && outer.parameters.is_empty();
-        let check = if is_code { format!(" assert!({path} == {value});") } else { String::new() };
-        let value_type = Syntax { elided: "'static", ..syntax }.of_type(&inner["type"])?;
-        return Some(function(outer, &format!("() -> {value_type}"), path) + &check);
+/// Calls a function, or reads a constant. `outer` has the generics of the type or trait that it belongs to.
+fn use_member(syntax: Syntax<'_>, outer: &Generics, path: &str, item: Item<'_>) -> Option<String> {
+    if item.kind() == "function" {
+        call_function(syntax, outer, path, item.details())
+    } else {
+        read_constant(syntax, outer, path, item.details())
     }
-    let own = syntax.generics(&inner["generics"])?;
-    let (mut generics, mut of_output) = (outer.and(&own), syntax);
-    let (mut parameters, mut arguments) = (Vec::new(), Vec::new());
-    for (number, input) in list(&inner["sig"]["inputs"]).iter().enumerate() {
-        let mut of_input = syntax;
-        // Without `self`, the rules of elision would not give its lifetime to the result.
-        if input[0] == "self" && input[1]["borrowed_ref"].get("lifetime") == Some(&Value::Null) {
+}
+
+fn read_constant(
+    syntax: Syntax<'_>,
+    outer: &Generics,
+    path: &str,
+    constant: &Value,
+) -> Option<String> {
+    let value_type = Syntax { elided: "'static", ..syntax }.of_type(&constant["type"])?;
+    let mut code = function(outer, &format!("() -> {value_type}"), path);
+
+    // Programs store and compare numbers such as error codes, so their values must stay too.
+    let value = text(&constant["value"]);
+    let is_code = value.starts_with("0x") && outer.parameters.is_empty();
+    if is_code {
+        code += &format!(" assert!({path} == {value});");
+    }
+    Some(code)
+}
+
+/// Generates a function with the same signature as `callee`, which passes its arguments on.
+fn call_function(
+    syntax: Syntax<'_>,
+    outer: &Generics,
+    path: &str,
+    callee: &Value,
+) -> Option<String> {
+    let own_generics = syntax.generics(&callee["generics"])?;
+    let mut generics = outer.and(&own_generics);
+    let mut output_syntax = syntax;
+    let mut parameters = Vec::new();
+    let mut arguments = Vec::new();
+    for (number, input) in list(&callee["sig"]["inputs"]).iter().enumerate() {
+        let input_name = &input[0];
+        let input_type = &input[1];
+        let mut input_syntax = syntax;
+        // `&self` becomes an ordinary parameter, whose lifetime elision would not give to the result. So name it.
+        let has_elided_lifetime = input_type["borrowed_ref"].get("lifetime") == Some(&Value::Null);
+        if input_name == "self" && has_elided_lifetime {
             generics.lifetimes.push("'own".to_owned());
-            (of_input.elided, of_output.elided) = ("'own", "'own");
+            input_syntax.elided = "'own";
+            output_syntax.elided = "'own";
         }
-        parameters.push(format!("a{number}: {}", of_input.of_type(&input[1])?));
+        parameters.push(format!("a{number}: {}", input_syntax.of_type(input_type)?));
         arguments.push(format!("a{number}"));
     }
-    let signature =
-        format!("({}){}", parameters.join(", "), of_output.output(&inner["sig"]["output"])?);
-    let types = angled(own.parameters.iter().map(|it| &it.0));
+    let output = output_syntax.output(&callee["sig"]["output"])?;
+    let signature = format!("({}){output}", parameters.join(", "));
+
+    let types = angled(own_generics.parameters.iter().map(|parameter| &parameter.name));
     let colons = if types.is_empty() { "" } else { "::" };
     let call = format!("{path}{colons}{types}({})", arguments.join(", "));
-    Some(match &inner["header"] {
-        it if it["is_async"] == true => {
-            format!("async {}", function(&generics, &signature, &(call + ".await")))
-        }
-        it if it["is_const"] == true => format!("const {}", function(&generics, &signature, &call)),
-        _ => function(&generics, &signature, &call),
-    })
+
+    let header = &callee["header"];
+    if header["is_async"] == true {
+        Some(format!("async {}", function(&generics, &signature, &(call + ".await"))))
+    } else if header["is_const"] == true {
+        Some(format!("const {}", function(&generics, &signature, &call)))
+    } else {
+        Some(function(&generics, &signature, &call))
+    }
 }
 
-/// Returns the generics and the type of an `impl` block. `'_` gets a name.
-fn block_head(syntax: Syntax<'_>, block: &Value) -> Option<(Generics, String)> {
+/// The first line of an `impl` block, without the trait.
+struct ImplHeader {
+    generics: Generics,
+    /// The type that the block is for.
+    owner: String,
+}
+
+/// Reads the header of an `impl` block, and gives a name to each `'_` in it.
+fn impl_header(syntax: Syntax<'_>, block: &Value) -> Option<ImplHeader> {
     let mut owner = syntax.of_type(&block["for"])?;
-    let mut generics = Syntax { own: &owner, ..syntax }.generics(&block["generics"])?;
+    let mut generics = Syntax { self_type: &owner, ..syntax }.generics(&block["generics"])?;
     while owner.contains("'_") {
         let name = format!("'l{}", generics.lifetimes.len());
         owner = owner.replacen("'_", &name, 1);
         generics.lifetimes.push(name);
     }
-    Some((generics, owner))
+    Some(ImplHeader { generics, owner })
 }
 
-fn inherent_members<'a>(syntax: Syntax<'a>, block: &'a Value) -> Vec<Option<String>> {
-    let head = block_head(syntax, block).filter(|_| block["trait"].is_null());
-    let Some((generics, owner)) = head else { return Vec::new() };
-    let call = |item: Item<'_>| {
-        let path = format!("<{owner}>::{}", item.name());
-        member(Syntax { own: &owner, ..syntax }, &generics, &path, item)
+/// Uses the methods and constants of an `impl` block, unless the block implements a trait.
+fn use_inherent_members<'a>(syntax: Syntax<'a>, block: &'a Value) -> Vec<Option<String>> {
+    let Some(ImplHeader { generics, owner }) = impl_header(syntax, block) else {
+        return Vec::new();
     };
-    syntax.item.others(&block["items"]).map(call).collect()
+    if !block["trait"].is_null() {
+        return Vec::new();
+    }
+    let use_one = |item: Item<'_>| {
+        let path = format!("<{owner}>::{}", item.name());
+        use_member(Syntax { self_type: &owner, ..syntax }, &generics, &path, item)
+    };
+    syntax.item.others(&block["items"]).map(use_one).collect()
 }
 
-/// Demands the traits of `impl` blocks. Blocks for the same type with the same bounds share a function.
-fn implemented_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
+/// Requires the traits of these `impl` blocks, by returning each type as `impl Trait`.
+///
+/// Blocks for the same type with the same bounds share a function.
+fn require_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
+    // Maps the code of a function to the traits that replace the `@` in it.
     let mut traits = BTreeMap::<String, Vec<String>>::new();
     let mut add = |block: &'a Value| {
-        let (generics, owner) = block_head(syntax, block)?;
-        let syntax = Syntax { own: &owner, elided: "'static", ..syntax };
-        let mut name = syntax.path(&block["trait"])?;
-        for item in syntax.item.others(&block["items"]) {
-            if let ("assoc_type", it) = item.inner()
-                && list(&it["generics"]["params"]).is_empty()
-            {
-                let start = name
-                    .strip_suffix('>')
-                    .map_or_else(|| format!("{name}<"), |it| it.to_owned() + ", ");
-                name = format!("{start}{} = {}>", item.name(), syntax.of_type(&it["type"])?);
-            }
-        }
-        let mut generics = generics;
+        let ImplHeader { mut generics, owner } = impl_header(syntax, block)?;
+        let bound =
+            implemented_trait(Syntax { self_type: &owner, elided: "'static", ..syntax }, block)?;
         generics.lifetimes.push("'it".to_owned());
         let signature = format!("(it: &'it ({owner})) -> &'it (impl ?Sized + @)");
-        traits.entry(function(&generics, &signature, "it")).or_default().push(name);
+        traits.entry(function(&generics, &signature, "it")).or_default().push(bound);
         Some(())
     };
     for block in blocks {
@@ -148,115 +202,180 @@ fn implemented_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Optio
             add(block);
         }
     }
-    traits.into_iter().map(|(code, names)| Some(code.replace('@', &names.join(" + ")))).collect()
+    traits.into_iter().map(|(code, bounds)| Some(code.replace('@', &bounds.join(" + ")))).collect()
+}
+
+/// Prints the trait of an `impl` block with its associated types, such as `Iterator<Item = u8>`.
+fn implemented_trait<'a>(syntax: Syntax<'a>, block: &'a Value) -> Option<String> {
+    let mut bound = syntax.path(&block["trait"])?;
+    for item in syntax.item.others(&block["items"]) {
+        if item.kind() == "assoc_type" && !is_generic(item) {
+            let start = match bound.strip_suffix('>') {
+                Some(unclosed) => format!("{unclosed}, "),
+                None => format!("{bound}<"),
+            };
+            let value = syntax.of_type(&item.details()["type"])?;
+            bound = format!("{start}{} = {value}>", item.name());
+        }
+    }
+    Some(bound)
+}
+
+fn is_generic(item: Item<'_>) -> bool {
+    !list(&item.details()["generics"]["params"]).is_empty()
+}
+
+fn is_non_exhaustive(item: Item<'_>) -> bool {
+    list(&item.json["attrs"]).iter().any(|attribute| attribute == "non_exhaustive")
 }
 
 /// Matches all variants and public fields. Without `#[non_exhaustive]`, the match has no `_` or `..`.
-fn shape(syntax: Syntax<'_>, path: &str) -> Option<String> {
-    let (kind, inner) = syntax.item.inner();
-    let generics = syntax.generics(&inner["generics"])?;
+fn match_type(syntax: Syntax<'_>, path: &str) -> Option<String> {
+    let item = syntax.item;
+    let details = item.details();
+    let generics = syntax.generics(&details["generics"])?;
     let owner = format!("{path}{}", generics.arguments());
-    let syntax = Syntax { own: &owner, ..syntax };
-    let is_open =
-        |item: Item<'_>| list(&item.json["attrs"]).iter().any(|it| it == "non_exhaustive");
-    let arm = |path: &str, item: Item<'_>| {
-        let (ids, is_stripped) = match variant(&item.inner().1["kind"]) {
-            ("tuple", ids) => (ids, list(ids).contains(&Value::Null)),
-            (_, it) => (&it["fields"], it["has_stripped_fields"] == true),
-        };
-        let (mut pattern, mut body) = (String::new(), String::new());
-        for field in list(ids).iter().filter_map(|id| item.other(id)) {
-            let name = field.name();
-            pattern += &format!("{name}: f_{name}, ");
-            body += &format!("let _: &({}) = f_{name}; ", syntax.of_type(field.inner().1)?);
-        }
-        let rest = if is_stripped || is_open(item) { ".. " } else { "" };
-        Some(format!("{path} {{ {pattern}{rest}}} => {{ {body}}} "))
-    };
-    let arms = if kind == "struct" {
-        arm(path, syntax.item)?
+    let syntax = Syntax { self_type: &owner, ..syntax };
+
+    let mut arms = String::new();
+    if item.kind() == "struct" {
+        arms += &match_arm(syntax, path, item)?;
     } else {
-        let variants = syntax.item.others(&inner["variants"]);
-        let arms = variants.map(|it| arm(&format!("{path}::{}", it.name()), it));
-        let is_open = is_open(syntax.item) || inner["has_stripped_variants"] == true;
-        let is_empty = list(&inner["variants"]).is_empty();
-        arms.collect::<Option<String>>()? + if is_open || is_empty { "_ => {} " } else { "" }
-    };
+        for enum_variant in item.others(&details["variants"]) {
+            arms += &match_arm(syntax, &format!("{path}::{}", enum_variant.name()), enum_variant)?;
+        }
+        let has_hidden_variants = details["has_stripped_variants"] == true;
+        let is_empty = list(&details["variants"]).is_empty();
+        if is_non_exhaustive(item) || has_hidden_variants || is_empty {
+            arms += "_ => {} ";
+        }
+    }
     Some(function(&generics, &format!("(it: &{owner})"), &format!("match it {{ {arms}}}")))
 }
 
-/// Uses the members of a trait in generic code, and the bounds that the trait implies.
-fn trait_members(syntax: Syntax<'_>, path: &str) -> Option<Vec<Option<String>>> {
-    let (inner, syntax) = (syntax.item.inner().1, Syntax { own: "This", ..syntax });
-    let mut generics = syntax.generics(&inner["generics"])?;
+/// Generates the arm for a struct or an enum variant. Its body checks the type of each public field.
+fn match_arm(syntax: Syntax<'_>, path: &str, item: Item<'_>) -> Option<String> {
+    let (field_ids, has_private_fields) = match variant(&item.details()["kind"]) {
+        ("tuple", ids) => (ids, list(ids).contains(&Value::Null)),
+        (_, named) => (&named["fields"], named["has_stripped_fields"] == true),
+    };
+    let mut pattern = String::new();
+    let mut body = String::new();
+    for field in item.others(field_ids) {
+        let name = field.name();
+        pattern += &format!("{name}: f_{name}, ");
+        body += &format!("let _: &({}) = f_{name}; ", syntax.of_type(field.details())?);
+    }
+    let rest = if has_private_fields || is_non_exhaustive(item) { ".. " } else { "" };
+    Some(format!("{path} {{ {pattern}{rest}}} => {{ {body}}} "))
+}
+
+/// Uses the members of a trait on a type parameter `This`, and relies on the bounds that the trait implies.
+fn use_trait_members(syntax: Syntax<'_>, path: &str) -> Option<Vec<Option<String>>> {
+    let details = syntax.item.details();
+    let syntax = Syntax { self_type: "This", ..syntax };
+    let mut generics = syntax.generics(&details["generics"])?;
     let bound = format!("{path}{}", generics.arguments());
     generics.add_type("This");
     generics.predicates.push(format!("This: {bound}"));
-    let implies = |subject: &str, bounds: &Value| {
-        let bounds = list(bounds).iter().filter(|it| it["trait_bound"]["modifier"] == "none");
-        // `Module` implies this bound only with the feature `schema`.
-        let bounds = bounds.filter(|it| it["trait_bound"]["trait"]["path"] != "Described");
-        let bounds = bounds.filter_map(|it| syntax.bounds(&Value::from(vec![it.clone()])));
-        let bounds = bounds.fold("?Sized".to_owned(), |all, it| format!("{all} + {it}"));
-        let signature = format!("(it: &{subject}) -> &(impl {bounds})");
-        (bounds != "?Sized").then(|| function(&generics, &signature, "it"))
-    };
-    let members = syntax.item.others(&inner["items"]).map(|item| {
+
+    let mut pieces = Vec::new();
+    for item in syntax.item.others(&details["items"]) {
         let path = format!("<This as {bound}>::{}", item.name());
-        match item.inner() {
-            ("assoc_type", it) if list(&it["generics"]["params"]).is_empty() => {
-                implies(&path, &it["bounds"])
-            }
-            ("assoc_type", _) => None,
-            _ => member(syntax, &generics, &path, item),
+        if item.kind() != "assoc_type" {
+            pieces.push(use_member(syntax, &generics, &path, item));
+        } else if !is_generic(item) {
+            pieces.push(rely_on_bounds(syntax, &generics, &path, &item.details()["bounds"]));
         }
-    });
-    Some(members.chain([implies("This", &inner["bounds"])]).collect())
+    }
+    // The supertraits.
+    pieces.push(rely_on_bounds(syntax, &generics, "This", &details["bounds"]));
+    Some(pieces)
+}
+
+/// Returns the type `subject` as `impl Bounds`. Generates nothing if `bounds` has no trait that programs can rely on.
+fn rely_on_bounds(
+    syntax: Syntax<'_>,
+    generics: &Generics,
+    subject: &str,
+    bounds: &Value,
+) -> Option<String> {
+    let mut traits = Vec::new();
+    for bound in list(bounds) {
+        let is_plain_trait = bound["trait_bound"]["modifier"] == "none";
+        // `Module` implies this bound only with the feature `schema`.
+        let depends_on_feature = bound["trait_bound"]["trait"]["path"] == "Described";
+        if is_plain_trait
+            && !depends_on_feature
+            && let Some(printed) = syntax.bounds(&Value::from(vec![bound.clone()]))
+        {
+            traits.push(printed);
+        }
+    }
+    if traits.is_empty() {
+        return None;
+    }
+    let signature = format!("(it: &{subject}) -> &(impl ?Sized + {})", traits.join(" + "));
+    Some(function(generics, &signature, "it"))
 }
 
 /// Implements a trait with all its members. A new required member or a stricter bound breaks this.
-fn implementation(syntax: Syntax<'_>, path: &str) -> Option<String> {
-    let inner = syntax.item.inner().1;
-    let of_trait = syntax.generics(&inner["generics"])?;
-    let (mut generics, mut parameters) = (of_trait.clone(), vec!["Any".to_owned()]);
+///
+/// The implementing type `Own` has a parameter for each associated type, so no concrete type has to be found for it.
+fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
+    let details = syntax.item.details();
+    let trait_generics = syntax.generics(&details["generics"])?;
+    let mut generics = trait_generics.clone();
     generics.add_type("Any");
+    let mut own_parameters = vec!["Any".to_owned()];
+
     let mut body = String::new();
-    for item in syntax.item.others(&inner["items"]) {
+    for item in syntax.item.others(&details["items"]) {
         let name = item.name();
-        body += &match item.inner() {
-            ("assoc_type", it) => {
+        let member = item.details();
+        body += &match item.kind() {
+            "assoc_type" => {
                 generics.add_type(name);
-                parameters.push(name.to_owned());
-                let bounds = Syntax { own: "", ..syntax }.bounds(&it["bounds"])?;
+                own_parameters.push(name.to_owned());
+                let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
                 generics.predicates.push(format!("{name}: {bounds}"));
-                let own = syntax.generics(&it["generics"])?;
+                let own = syntax.generics(&member["generics"])?;
                 format!("type {name}{} = {name}{}; ", own.declaration(), own.where_clause())
             }
-            ("assoc_const", it) => {
-                format!("const {name}: {} = panic!(); ", syntax.of_type(&it["type"])?)
+            "assoc_const" => {
+                format!("const {name}: {} = panic!(); ", syntax.of_type(&member["type"])?)
             }
-            (_, it) => {
-                let own = syntax.generics(&it["generics"])?;
-                let inputs = list(&it["sig"]["inputs"]).iter().map(|input| {
-                    let name = if input[0] == "self" { "self" } else { "_" };
-                    Some(format!("{name}: {}", syntax.of_type(&input[1])?))
-                });
-                let inputs = inputs.collect::<Option<Vec<_>>>()?.join(", ");
-                let output = syntax.output(&it["sig"]["output"])?;
-                let (declaration, bounds) = (own.declaration(), own.where_clause());
-                // A diverging body alone would not give a type to `impl Future`.
-                let is_opaque = output.starts_with(" -> impl std::future::Future");
-                let body = if is_opaque { "async { loop {} }" } else { "loop {}" };
-                format!("fn {name}{declaration}({inputs}){output}{bounds} {{ {body} }} ")
-            }
+            _ => implement_method(syntax, name, member)?,
         };
     }
-    generics.predicates.push(format!("Self: {}", syntax.bounds(&inner["bounds"])?));
-    let (own, fields) = (angled(&parameters), parameters.join(", "));
+
+    generics.predicates.push(format!("Self: {}", syntax.bounds(&details["bounds"])?));
+    let own = angled(&own_parameters);
+    let fields = own_parameters.join(", ");
     Some(format!(
         "struct Own{own}({fields}); impl{} {path}{} for Own{own}{} {{ {body}}}",
         generics.declaration(),
-        of_trait.arguments(),
+        trait_generics.arguments(),
         generics.where_clause(),
     ))
+}
+
+/// Generates a method with the signature of a trait's method, and a body that never returns.
+fn implement_method(syntax: Syntax<'_>, name: &str, method: &Value) -> Option<String> {
+    let generics = syntax.generics(&method["generics"])?;
+    let mut inputs = Vec::new();
+    // Each input is a pair of a name and a type.
+    for input in list(&method["sig"]["inputs"]) {
+        let pattern = if input[0] == "self" { "self" } else { "_" };
+        inputs.push(format!("{pattern}: {}", syntax.of_type(&input[1])?));
+    }
+    let inputs = inputs.join(", ");
+    let output = syntax.output(&method["sig"]["output"])?;
+    let declaration = generics.declaration();
+    let bounds = generics.where_clause();
+
+    // A diverging body alone would not give a type to `impl Future`.
+    let is_opaque = output.starts_with(" -> impl std::future::Future");
+    let body = if is_opaque { "async { loop {} }" } else { "loop {}" };
+    Some(format!("fn {name}{declaration}({inputs}){output}{bounds} {{ {body} }} "))
 }

@@ -58,7 +58,7 @@ impl Model {
                 .members
                 .keys()
                 .copied()
-                .filter(|it| !self.behind.contains(it))
+                .filter(|node| !self.behind.contains(node))
                 .collect(),
             behind: BTreeMap::new(),
             now_us: 5,
@@ -162,7 +162,7 @@ fn a_cluster_grows_by_pairs_and_shrinks_again() {
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, 3]);
     cluster.join(0);
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, 3]);
-    // The spare node takes the place of one that leaves.
+    // The spare node replaces one that leaves.
     cluster.plan.members.remove(&2);
     assert_eq!(cluster.voters_after_all_steps(), [1, 3, 4]);
     cluster.plan.members.remove(&4);

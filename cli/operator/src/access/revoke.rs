@@ -1,0 +1,129 @@
+//! Finds the keys of a name, and revokes them. A revocation also overrides the file `clients` of every node.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_admin_api::{AccessInfo, AccessRequest, KeyInfo, NamedKey};
+use tokio::time::Instant;
+
+use super::confirmation::Confirmed;
+use super::{has_revoked_key, keys_of, refused, unknown_name};
+use crate::{Cluster, Result};
+
+/// Time limit for the search in the files of all nodes.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy)]
+pub enum RevokeScope {
+    AllKeys,
+    /// The older of the two keys that a name has during a rotation.
+    OldKey,
+}
+
+#[derive(Debug)]
+pub struct Revoked {
+    pub confirmed: Confirmed,
+    /// Set if there was no old key left to revoke. It is the only public key of the name, which still works.
+    pub only_key: Option<String>,
+}
+
+impl Cluster {
+    /// Revokes keys of a client or an operator, and waits until all nodes confirm it.
+    pub async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Revoked> {
+        match scope {
+            RevokeScope::AllKeys => Box::pin(self.revoke_all_keys(name)).await,
+            RevokeScope::OldKey => Box::pin(self.revoke_old_key(name)).await,
+        }
+    }
+
+    async fn revoke_all_keys(&self, name: &str) -> Result<Revoked> {
+        let plan = async |list: &AccessInfo| {
+            let keys = self.find_keys(list, name).await?;
+            Ok(revocation_of(keys, list))
+        };
+        let description = format!("the cluster has revoked {name}");
+        let confirmed = self.change_access(&description, plan).await?;
+        Ok(Revoked { confirmed, only_key: None })
+    }
+
+    async fn revoke_old_key(&self, name: &str) -> Result<Revoked> {
+        // The key is chosen only once. If another operator rotates again meanwhile, the key that was new at first
+        // must not be revoked as the old one.
+        let mut chosen: Option<Vec<NamedKey>> = None;
+        let mut only_key = None;
+        let plan = async |list: &AccessInfo| {
+            let keys = match chosen.take() {
+                Some(keys) => keys,
+                None => {
+                    if let [only] = keys_of(list, name).as_slice() {
+                        only_key = Some(only.public_key.clone());
+                    }
+                    old_key(list, name)?
+                }
+            };
+            let request = revocation_of(keys, list);
+            chosen = Some(request.revoke.clone());
+            Ok(request)
+        };
+        let description = format!("the cluster has revoked the old key of {name}");
+        let confirmed = self.change_access(&description, plan).await?;
+        Ok(Revoked { confirmed, only_key })
+    }
+
+    /// Returns all keys of a name. `list` is the leader's answer.
+    async fn find_keys(&self, list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
+        let keys = keys_of(list, name);
+        if !keys.is_empty() || has_revoked_key(list, name) {
+            return Ok(keys.into_iter().map(named).collect());
+        }
+
+        // The leader does not know the name, but another node may still have an older file with it.
+        let deadline = Instant::now() + SEARCH_TIME;
+        let requests =
+            list.nodes.iter().map(async |node| self.node(&node.admin, deadline).access(true).await);
+        let mut silent_nodes = String::new();
+        for (node, answer) in list.nodes.iter().zip(join_all(requests).await) {
+            match answer {
+                Ok(list_of_node) => {
+                    let keys = keys_of(&list_of_node, name);
+                    if !keys.is_empty() {
+                        return Ok(keys.into_iter().map(named).collect());
+                    }
+                }
+                Err(error) => silent_nodes += &format!("\n  node {}: {error}", node.id),
+            }
+        }
+        if silent_nodes.is_empty() {
+            return Err(unknown_name(name));
+        }
+        Err(refused(format!("only the file of a silent node may have {name}{silent_nodes}")))
+    }
+}
+
+/// Returns the older key of a name. The result is empty if an earlier command has revoked that key already.
+fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
+    match keys_of(list, name).as_slice() {
+        [] | [_] if has_revoked_key(list, name) => Ok(Vec::new()),
+        [] => Err(unknown_name(name)),
+        [_] => Err(refused(format!("{name} has only one key")).hint(
+            "`quorate access rotate` adds a new one; without --old-key, this one is revoked",
+        )),
+        [old, ..] if old.from == KeyInfo::FROM_FILE => {
+            let text = format!("the file `clients` does not say which key of {name} is older");
+            let hint =
+                "run `quorate access import` first; it takes the first line for the older key";
+            Err(refused(text).hint(hint))
+        }
+        [old, ..] => Ok(vec![named(old)]),
+    }
+}
+
+/// Returns the request that revokes those of the `keys` that are not revoked yet.
+fn revocation_of(mut keys: Vec<NamedKey>, list: &AccessInfo) -> AccessRequest {
+    keys.retain(|key| !list.revoked.contains(key));
+    AccessRequest { revoke: keys, ..AccessRequest::default() }
+}
+
+fn named(key: &KeyInfo) -> NamedKey {
+    NamedKey { name: key.name.clone(), public_key: key.public_key.clone() }
+}

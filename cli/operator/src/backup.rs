@@ -1,0 +1,20 @@
+//! Connects the backup (the crate `quorate_backup`) to a running cluster.
+//!
+//! [`Nodes`] gives the copier its log entries and snapshots. In the other direction, `report.rs` tells the nodes what
+//! the archive can restore. `development.rs` finds the archive that `quorate dev` keeps.
+
+mod development;
+mod nodes;
+mod report;
+
+use std::io;
+
+pub use self::nodes::Nodes;
+pub use self::report::{Finding, Restorable};
+use crate::{CliError, Exit, Slug};
+
+/// Returns the error for the directory of an archive that cannot be opened.
+pub fn cannot_open(directory: &str, error: &io::Error) -> CliError {
+    let text = format!("cannot open {directory}: {error}");
+    CliError::new(Exit::REFUSED, Slug::ArchiveUnreachable, text)
+}

@@ -1,0 +1,149 @@
+//! Turns the errors of the client library into errors for users.
+
+use quorate_client::{
+    AttemptError, CallError, CallRejection, ConnectError, NotAppliedReason, SessionEndReason,
+};
+use quorate_core::module::{PayloadKind, Trap};
+use quorate_gateway::place::WRONG_PLACE;
+use quorate_protocol::v2::RejectReason;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use crate::place::wrong_place;
+use crate::{CliError, Discovery, Exit, PayloadConverter, Slug};
+
+/// The payload of a module's error with a name (docs/internals/module-abi.md).
+#[derive(Deserialize)]
+struct NamedError {
+    error: String,
+    message: Option<String>,
+    fields: Box<RawValue>,
+}
+
+/// Converts the error of a call. The module converts its own errors to JSON.
+pub async fn call_error(
+    converter: &PayloadConverter,
+    error: CallError,
+    deadline: Instant,
+) -> CliError {
+    if error.is_outcome_unknown() {
+        return CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, error.to_string()).hint(
+            "the command may still take effect; check that before you send it again, because the\n\
+             cluster would run it twice",
+        );
+    }
+    match error {
+        CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
+            application_error(converter, code, payload, deadline).await
+        }
+        other => unanswered_error(other),
+    }
+}
+
+/// Converts the error of a call that had no effect, and that the module has not answered.
+pub(crate) fn unanswered_error(error: CallError) -> CliError {
+    match error {
+        CallError::Rejected { rejection: CallRejection::Trapped { code }, .. } => trap_error(code),
+        CallError::Rejected { rejection, .. } => {
+            CliError::new(Exit::REFUSED, Slug::NotApplied, rejection.to_string())
+        }
+        CallError::NotApplied { reason: NotAppliedReason::NoModule } => {
+            CliError::new(Exit::REFUSED, Slug::NoModule, "the cluster has no active module").hint(
+                "`[genesis]` in the configuration names the first module; the logs of the nodes\n\
+                 show why it is not active",
+            )
+        }
+        CallError::NotApplied { reason: NotAppliedReason::Forbidden } => {
+            CliError::new(Exit::REFUSED, Slug::NotAllowed, "your identity may not send this")
+                .hint("`quorate identity` makes another one; some may only send queries")
+        }
+        CallError::NotApplied { reason: NotAppliedReason::Deadline } => {
+            let text = "not applied: no leader accepted the command in time";
+            CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+                .hint("send it again, with a longer --timeout")
+        }
+        CallError::SessionEnded { end, .. } => {
+            let text = format!("not applied: the session has ended: {end}");
+            CliError::new(Exit::REFUSED, Slug::SessionEnded, text)
+        }
+        other => CliError::new(Exit::REFUSED, Slug::NotApplied, other.to_string()),
+    }
+}
+
+/// Describes an error that the module has returned.
+pub(crate) async fn application_error(
+    converter: &PayloadConverter,
+    code: u32,
+    payload: Vec<u8>,
+    deadline: Instant,
+) -> CliError {
+    let named = serde_json::from_slice::<NamedError>(&payload).ok();
+    let details = match &named {
+        Some(NamedError { error, fields, .. }) => format!(" ({error} {fields})"),
+        None => String::new(),
+    };
+    let message = match converter.to_json(PayloadKind::Error, &payload, None, deadline).await {
+        // The JSON is usually a string, which is shown without its quotes.
+        Ok(json) => serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()),
+        Err(_) => named.and_then(|named| named.message).unwrap_or_else(|| text_or_hex(payload)),
+    };
+    let text = format!("the module returned error {code}: {message}{details}");
+    CliError::new(Exit::REFUSED, Slug::ApplicationError, text).hint("the command changed nothing")
+}
+
+pub(crate) fn trap_error(code: u8) -> CliError {
+    let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
+    let text = format!("the module trapped: {trap} ({code})");
+    CliError::new(Exit::REFUSED, Slug::ModuleTrapped, text)
+        .hint("the command changed nothing; `quorate module logs` shows details")
+}
+
+fn text_or_hex(payload: Vec<u8>) -> String {
+    match String::from_utf8(payload) {
+        Ok(text) if !text.contains(char::is_control) => text,
+        Ok(text) => hex::encode(text.as_bytes()),
+        Err(error) => hex::encode(error.as_bytes()),
+    }
+}
+
+/// Converts the error of opening or resuming a session.
+pub(crate) fn connect_error(error: &ConnectError, discovery: &Discovery) -> CliError {
+    match error {
+        ConnectError::TimedOut { last } => connect_timeout(last, discovery),
+        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
+            match message.strip_prefix(WRONG_PLACE) {
+                Some(reason) => wrong_place(reason),
+                None => CliError::new(Exit::REFUSED, Slug::SessionRefused, error.to_string()),
+            }
+        }
+        ConnectError::NoEndpoints
+        | ConnectError::InvalidEndpoint { .. }
+        | ConnectError::InvalidCapabilities(_)
+        | ConnectError::InvalidTimeout { .. } => CliError::input(error.to_string()),
+        _ => CliError::new(Exit::REFUSED, Slug::SessionEnded, error.to_string()),
+    }
+}
+
+fn connect_timeout(last: &AttemptError, discovery: &Discovery) -> CliError {
+    let answers = discovery.answer_lines().join("\n  ");
+    let details = format!("\n  {answers}\n  last attempt: {last}");
+    let has_no_leader =
+        discovery.topology.leader.is_none() || matches!(last, AttemptError::NotLeader { .. });
+    let error = if has_no_leader {
+        CliError::new(
+            Exit::UNREACHABLE,
+            Slug::NoLeader,
+            format!("found no leader in time{details}"),
+        )
+    } else {
+        CliError::unreachable(format!("could not open a session in time{details}"))
+    };
+    error.hint(match last {
+        AttemptError::Refused { reason: RejectReason::TooManySessions, .. } => {
+            "`quorate limits set sessions-max=N` allows more; `quorate session list` shows them"
+        }
+        AttemptError::Refused { .. } => "`quorate cluster status` shows problems of the nodes",
+        _ => "a majority of the nodes must run and reach each other: see `quorate cluster status`",
+    })
+}

@@ -1,0 +1,32 @@
+//! Recognises nodes of older releases. Some of them say only in a sentence what they lack, and this is the only
+//! file that reads such sentences.
+
+use quorate_admin_api::{ErrorBody, ErrorCode, write_old_names};
+use quorate_client::{ConnectError, SessionEndReason};
+
+use crate::hashes::NodeHash;
+
+// Scripts for release 0.1.0 read this field under its old name.
+write_old_names!(NodeHash, "consistency-check" was "checkpoint");
+
+/// Returns true if a node does not know the path, a field or a value of a request.
+pub(crate) fn is_too_old(error: &ErrorBody) -> bool {
+    match error.known_code() {
+        Some(ErrorCode::NotFound | ErrorCode::MethodNotAllowed) => true,
+        // These are the words of serde.
+        Some(ErrorCode::InvalidRequest) => {
+            error.message.contains("unknown field `") || error.message.contains("unknown variant `")
+        }
+        _ => false,
+    }
+}
+
+/// Returns true if a node before 0.1.3 has refused a session for the capability that names a partition.
+pub(crate) fn knows_no_partitions(error: &ConnectError) -> bool {
+    match error {
+        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
+            message.ends_with("which is reserved")
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,360 @@
+//! The steps of a deployment or rollback at one cluster: upload, check, activate, and wait for the nodes.
+
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_admin_api::{
+    ActivationOptions, ActivationOutcome, CheckReport, DryRunReport, ExpectedPause, Mode,
+    ModuleOverview,
+};
+use quorate_core::stored_modules::{chunks, hash_of};
+use quorate_guest::__private::placed_argument;
+use quorate_schema::{Interface, Place, Schema};
+use tokio::time::{Instant, sleep};
+
+use super::dialog::Dialog;
+use super::nodes::NodeWait;
+use super::verdicts::{describe_pause, judge_check};
+use super::watch::ProgressWatch;
+use super::{ActivationSettings, DeployedModule, Deployment, dry_run};
+use crate::leader::LeaderClient;
+use crate::{
+    AdminClient, CliError, Cluster, Exit, Progress, RequestError, Result, Slug, UnconfirmedPolicy,
+};
+
+/// Time for which one request waits for the nodes to compile the module. Between two requests, the progress bar
+/// shows which nodes are not ready.
+const READY_POLL: Duration = Duration::from_secs(1);
+const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// If commands will wait longer than this, a user at a terminal is asked first.
+const UNASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A module that the cluster has in its log.
+pub(super) struct StoredModule {
+    pub(super) name: String,
+    pub(super) version: String,
+    pub(super) state_version: u32,
+    pub(super) hash: String,
+    /// `None` if this command has not uploaded the module.
+    pub(super) chunks_sent: Option<u32>,
+}
+
+impl StoredModule {
+    /// Names the module in messages, as in `kv 0.2.0`.
+    fn title(&self) -> String {
+        format!("{} {}", self.name, self.version)
+    }
+}
+
+/// Runs the steps at one cluster. They share one deadline, which is counted from the creation of this value.
+///
+/// Several steps take `expected`: the hash of the module that was active at the start. The leader refuses if a
+/// different module has become active since then.
+pub(super) struct Deployer<'a> {
+    cluster: &'a Cluster,
+    settings: &'a ActivationSettings,
+    dialog: &'a dyn Dialog,
+    /// The argument of the settings, perhaps with the place of the cluster in front of it.
+    argument: Vec<u8>,
+    leader: LeaderClient,
+}
+
+impl<'a> Deployer<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        settings: &'a ActivationSettings,
+        dialog: &'a dyn Dialog,
+    ) -> Self {
+        let leader = cluster.leader(cluster.deadline() + settings.wait);
+        Self { cluster, settings, dialog, argument: settings.argument.clone(), leader }
+    }
+
+    /// Puts the place in front of the argument, if the activation will run `init`. The code of a new partition
+    /// thus never runs without its place.
+    pub(super) async fn pass_place_to_init(
+        &mut self,
+        deployment: &Deployment<'_>,
+        place: Option<&Place>,
+    ) -> Result<()> {
+        let Some(Place { service, partition, count }) = place.cloned() else { return Ok(()) };
+        let Some(schema) = deployment.schema() else { return Ok(()) };
+        let active = self.overview().await?.history.pop();
+        let has_same_name = active.is_some_and(|active| active.name == schema.name);
+        let runs_init =
+            matches!(deployment.mode, Mode::Install | Mode::Reinstall) || !has_same_name;
+        if runs_init {
+            let place = quorate_guest::Place { service, partition, count };
+            self.argument = placed_argument(&place, &self.argument);
+        }
+        Ok(())
+    }
+
+    /// Returns the modules of the cluster, as the leader sees them.
+    pub(super) async fn overview(&mut self) -> Result<ModuleOverview> {
+        let get_modules = async |node: AdminClient| node.modules().await;
+        Box::pin(self.leader.request(UnconfirmedPolicy::Retry, get_modules)).await
+    }
+
+    /// Like [`Self::overview`], but fails if the deployment would abort a migration.
+    ///
+    /// During a migration, activating the active module aborts the migration. That is how a rollback works, but a
+    /// script that deploys repeatedly must not do it.
+    pub(super) async fn overview_before(
+        &mut self,
+        deployment: &Deployment<'_>,
+    ) -> Result<ModuleOverview> {
+        let overview = self.overview().await?;
+        if deployment.has_hash(overview.active.as_deref()) && overview.migration.is_some() {
+            let text = "the cluster is migrating its data to another module";
+            return Err(CliError::new(Exit::REFUSED, Slug::ModuleMigrating, text).hint(
+                "`quorate module rollback` aborts the migration and keeps the active module",
+            ));
+        }
+        Ok(overview)
+    }
+
+    /// Runs all steps.
+    pub(super) async fn deploy(
+        &mut self,
+        deployment: &Deployment<'_>,
+        expected: Option<String>,
+    ) -> Result<DeployedModule> {
+        let module = self.upload(deployment.code).await?;
+        let deployed = self.activate(module, deployment.mode, expected).await?;
+        let was_active = deployed.outcome == ActivationOutcome::AlreadyActive;
+        if deployment.mode == Mode::Reinstall && was_active {
+            self.dialog.warn("no data was deleted, because only a different module is reinstalled");
+        }
+        Ok(deployed)
+    }
+
+    /// Runs the steps before the activation.
+    pub(super) async fn upload_and_check(
+        &mut self,
+        deployment: &Deployment<'_>,
+        expected: Option<String>,
+    ) -> Result<()> {
+        let module = self.upload(deployment.code).await?;
+        let options = self.activation_options(deployment.mode, expected);
+        let ready_by = Instant::now() + self.settings.wait;
+        self.check(&module, &options, ready_by).await?;
+        Ok(())
+    }
+
+    /// Lets the leader try the module on a copy of the data. This needs no upload, and changes nothing.
+    pub(super) async fn dry_run(&mut self, deployment: &Deployment<'_>) -> Result<DryRunReport> {
+        dry_run::request(&mut self.leader, deployment, &self.argument).await
+    }
+
+    /// Runs the steps after the upload.
+    pub(super) async fn activate(
+        &mut self,
+        module: StoredModule,
+        mode: Mode,
+        expected: Option<String>,
+    ) -> Result<DeployedModule> {
+        let options = self.activation_options(mode, expected);
+        let ready_by = Instant::now() + self.settings.wait;
+        let report = self.check(&module, &options, ready_by).await?;
+        if let Some(pause) = report.pause {
+            self.announce_pause(pause)?;
+        }
+
+        let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
+            "check with `quorate module list`; running the command again does no harm",
+        );
+        let activate = async |node: AdminClient, options: &ActivationOptions| {
+            node.activate_module(&module.hash, options).await
+        };
+        let activated = self.request_when_ready(&options, ready_by, unconfirmed, activate).await?;
+
+        let node_wait = NodeWait {
+            cluster: self.cluster,
+            progress: self.dialog.progress(),
+            module_title: module.title(),
+            index: activated.index,
+            is_majority_enough: self.settings.force,
+        };
+        let nodes = node_wait.run(&mut self.leader).await?;
+        Ok(DeployedModule {
+            outcome: activated.outcome,
+            name: module.name,
+            version: module.version,
+            state_version: module.state_version,
+            hash: module.hash,
+            index: activated.index.to_string(),
+            chunks_sent: module.chunks_sent,
+            nodes,
+            changes: report.changes,
+        })
+    }
+
+    /// Sends the module to the leader, which skips the chunks that are already stored.
+    async fn upload(&mut self, code: &Bytes) -> Result<StoredModule> {
+        let hash = hash_of(code).to_string();
+        let dialog = self.dialog;
+        let progress = dialog.progress();
+        progress.begin(chunks(code).len() as u64, "uploading the module");
+        let upload = async |node: AdminClient| {
+            tokio::select! {
+                uploaded = node.upload_module(code.clone()) => uploaded,
+                () = show_upload(&node, &hash, progress) => unreachable!("the display never ends"),
+            }
+        };
+        let uploaded = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, upload)).await;
+        progress.end();
+        let uploaded = uploaded?;
+        Ok(StoredModule {
+            name: uploaded.name,
+            version: uploaded.version,
+            state_version: uploaded.state_version,
+            hash,
+            chunks_sent: Some(uploaded.stored),
+        })
+    }
+
+    fn activation_options(&self, mode: Mode, expected: Option<String>) -> ActivationOptions {
+        let argument =
+            if self.argument.is_empty() { None } else { Some(hex::encode(&self.argument)) };
+        ActivationOptions {
+            mode,
+            expected,
+            force: self.settings.force,
+            argument,
+            accept: self.settings.accepted_paths.clone(),
+            ..ActivationOptions::default()
+        }
+    }
+
+    /// Lets the leader check the module. Fails if the module would break clients, lose data or hold up commands
+    /// for too long, unless the settings allow that.
+    async fn check(
+        &mut self,
+        module: &StoredModule,
+        options: &ActivationOptions,
+        ready_by: Instant,
+    ) -> Result<CheckReport> {
+        // The leader remembers a skipped check, and then skips it at the activation too.
+        let checks_data = !self.settings.skip_data_check;
+        let check = async |node: AdminClient, options: &ActivationOptions| {
+            node.check_module(&module.hash, options, checks_data).await
+        };
+        let checked =
+            self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
+        let report = match checked {
+            // An old leader would also refuse an activation with accepted field paths.
+            Err(error) if error.slug() == Slug::NodeTooOld && options.accept.is_empty() => {
+                self.check_without_leader(options.expected.as_deref(), &module.hash).await?
+            }
+            checked => checked?,
+        };
+        judge_check(&module.title(), &report, self.settings, self.dialog)?;
+        Ok(report)
+    }
+
+    /// Compares the schemas of the active and the new module here, for a leader that is too old to check.
+    async fn check_without_leader(
+        &mut self,
+        active_hash: Option<&str>,
+        new_hash: &str,
+    ) -> Result<CheckReport> {
+        let mut report = CheckReport::default();
+        let Some(active_hash) = active_hash else { return Ok(report) };
+        if active_hash == new_hash {
+            return Ok(report);
+        }
+        self.dialog.warn(
+            "the leader is too old to check the data and binary codecs; --dry-run checks the data",
+        );
+        let active_schema = self.stored_schema(active_hash).await?;
+        let new_schema = self.stored_schema(new_hash).await?;
+        if let (Some(active), Some(new)) = (&active_schema, &new_schema)
+            && active.name == new.name
+        {
+            report.changes = json_interface(active).changes_to(&json_interface(new));
+        }
+        Ok(report)
+    }
+
+    /// Gets the schema of a stored module, if it has one.
+    async fn stored_schema(&mut self, hash: &str) -> Result<Option<Schema>> {
+        let get_schema = async |node: AdminClient| node.module_schema(Some(hash)).await;
+        match Box::pin(self.leader.request(UnconfirmedPolicy::Retry, get_schema)).await {
+            Ok(json) => Schema::parse(&json)
+                .map(Some)
+                .map_err(|error| CliError::host(format!("module {hash}: {error}"))),
+            Err(error) if matches!(error.slug(), Slug::NoSchema | Slug::NodeTooOld) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Says how long commands will wait for the activation. Asks first if that is long, and no limit was given.
+    fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
+        let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
+        let text = format!("commands will wait {}", describe_pause(pause));
+        let is_long = Duration::from_millis(pause.milliseconds) > UNASKED_PAUSE_MAX;
+        if is_long && self.settings.max_pause.is_none() && self.dialog.can_ask() {
+            self.dialog.confirm(&text)?;
+        } else if is_long || pause.steps > 1 {
+            self.dialog.inform(&text);
+        }
+        // The time that the user takes to answer does not count.
+        self.leader.deadline.allow(time_left);
+        Ok(())
+    }
+
+    /// Repeats a request while the nodes are still compiling the module, until `ready_by`.
+    async fn request_when_ready<T>(
+        &mut self,
+        options: &ActivationOptions,
+        ready_by: Instant,
+        unconfirmed: UnconfirmedPolicy,
+        send: impl AsyncFn(AdminClient, &ActivationOptions) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let dialog = self.dialog;
+        let progress = dialog.progress();
+        progress.begin(0, "waiting for the nodes to compile it");
+        let watch = ProgressWatch {
+            dialog,
+            deadline: self.leader.deadline.clone(),
+            patience: self.cluster.timeout() + self.settings.wait,
+        };
+        let mut options = options.clone();
+        let answer = loop {
+            let time_left = ready_by.saturating_duration_since(Instant::now());
+            // With `force`, only the last request may settle for a majority of the nodes.
+            options.wait_on = time_left > READY_POLL;
+            options.wait_ms = time_left.min(READY_POLL).as_millis() as u64;
+            let send_and_watch = async |node: AdminClient| {
+                watch.request(node, async |node| send(node, &options).await).await
+            };
+            match Box::pin(self.leader.request(unconfirmed, send_and_watch)).await {
+                Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < ready_by => {
+                    progress.set_message(error.message().replace('\n', " "));
+                }
+                answer => break answer,
+            }
+        };
+        progress.end();
+        answer
+    }
+}
+
+fn json_interface(schema: &Schema) -> Interface<'_> {
+    Interface { codec: "json", schema: Some(schema), converter: None }
+}
+
+/// Keeps the progress bar at the number of chunks that the leader has stored. Never returns.
+async fn show_upload(leader: &AdminClient, hash: &str, progress: &dyn Progress) {
+    if !progress.is_shown() {
+        return pending().await;
+    }
+    loop {
+        sleep(UPLOAD_POLL_INTERVAL).await;
+        let Ok(overview) = leader.modules().await else { continue };
+        if let Some(stored) = overview.kept.iter().find(|stored| stored.hash == hash) {
+            progress.set_position(stored.chunks.into());
+        }
+    }
+}

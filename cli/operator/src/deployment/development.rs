@@ -1,0 +1,78 @@
+//! The parts of a deployment that only `quorate dev --watch` uses. It deploys after each saved file, so it runs
+//! fewer checks than `quorate module deploy`, and asks its own questions.
+
+use std::time::Duration;
+
+use quorate_schema::{Place, Schema};
+
+use super::deployer::Deployer;
+use super::{ActivationSettings, DeployedModule, Deployment};
+use crate::{AdminClient, CliError, Cluster, Exit, Result, Slug, UnconfirmedPolicy};
+
+/// Time for the nodes to compile a module, and then to apply the activation.
+const WAIT: Duration = Duration::from_secs(600);
+/// The built-in module with which a new cluster starts.
+const DEFAULT_MODULE: &str = "kv";
+
+impl ActivationSettings {
+    /// Returns settings that allow broken clients, because a developer changes clients and module together. They
+    /// also allow any pause of commands.
+    pub fn for_development() -> Self {
+        Self {
+            argument: Vec::new(),
+            wait: WAIT,
+            force: false,
+            break_clients: true,
+            accepted_paths: Vec::new(),
+            skip_data_check: false,
+            max_pause: Some(Duration::MAX),
+        }
+    }
+}
+
+impl Deployment<'_> {
+    /// Uploads, checks and activates the module, and passes `place` to its `init` function. Unlike
+    /// [`Self::deploy`], this does not check or store the place, and deletes data without asking.
+    pub async fn replace_active(
+        &self,
+        cluster: &Cluster,
+        place: Option<&Place>,
+    ) -> Result<DeployedModule> {
+        let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
+        deployer.pass_place_to_init(self, place).await?;
+        let active = deployer.overview().await?.active;
+        Box::pin(deployer.deploy(self, active)).await
+    }
+}
+
+/// Returns true if the cluster has only ever run the built-in module with which it was created.
+pub async fn has_only_default_module(cluster: &Cluster) -> Result<bool> {
+    let mut leader = cluster.leader(cluster.deadline() + WAIT);
+    let get_modules = async |node: AdminClient| node.modules().await;
+    let overview = Box::pin(leader.request(UnconfirmedPolicy::Retry, get_modules)).await?;
+    Ok(matches!(&overview.history[..], [only] if only.name == DEFAULT_MODULE))
+}
+
+/// Fails if the new module changes a partition key. It would then look for existing data in the wrong partition.
+pub async fn check_partition_keys(cluster: &Cluster, new: &Schema) -> Result<()> {
+    let active = Box::pin(cluster.active_schema(cluster.deadline())).await?;
+    if active.name != new.name {
+        return Ok(());
+    }
+    let changes = active.key_changes(new);
+    let Some(change) = changes.first() else { return Ok(()) };
+    let text = format!("{} {}, but the data is where the old key led", change.place, change.text);
+    Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text))
+}
+
+/// Returns true if a failed deployment could succeed in an empty cluster.
+pub fn is_caused_by_data(error: &CliError) -> bool {
+    matches!(
+        error.slug(),
+        Slug::ModuleDataUnreadable
+            | Slug::ModuleLosesData
+            | Slug::ModuleStateVersion
+            | Slug::ModuleMigrationFailed
+            | Slug::ModuleName
+    )
+}

@@ -1,0 +1,151 @@
+//! Requests a dry run, and judges its report.
+//!
+//! In a dry run, the leader tries a module on copies of the data. It runs the migration, lets the module decode the
+//! stored values, and replays recent commands and queries with both modules. The cluster stays unchanged.
+
+use std::time::Duration;
+
+use quorate_admin_api::{
+    DataCheckReport, DryRunReport, MigrationOutcome, ReplayReport, Transition,
+};
+
+use super::Deployment;
+use super::verdicts::data_problem;
+use crate::leader::LeaderClient;
+use crate::{AdminClient, CliError, Exit, Result, Slug, UnconfirmedPolicy};
+
+/// Additional time for the migration and the replay, for which the leader has fixed limits.
+const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(60);
+
+/// Lets the leader try the module. The check of the data may take the `wait` of the settings.
+pub(super) async fn request(
+    leader: &mut LeaderClient,
+    deployment: &Deployment<'_>,
+    argument: &[u8],
+) -> Result<DryRunReport> {
+    let Deployment { code, mode, settings, .. } = *deployment;
+    let dry_run = async |node: AdminClient| {
+        let node = node.until(node.deadline + MIGRATION_AND_REPLAY_TIME);
+        node.dry_run(code, mode, argument, settings.wait).await
+    };
+    let answer = Box::pin(leader.request(UnconfirmedPolicy::Retry, dry_run)).await;
+    let mut report = answer.map_err(|error| match error.slug() {
+        // The module does not fit the data, so the exit code is that of a failed migration.
+        Slug::ModuleName | Slug::ModuleNotEmpty | Slug::ModuleStateVersion => {
+            error.with_exit(Exit::MODULE_REJECTED)
+        }
+        _ => error,
+    })?;
+    if let Some(check) = &mut report.data_check {
+        check.accept(&settings.accepted_paths);
+    }
+    Ok(report)
+}
+
+/// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
+/// An incomplete check of the data is an error too.
+pub fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
+    if let Some(problem) = migration_problem(report) {
+        return Some(problem);
+    }
+    if let Some(check) = &report.data_check
+        && let Some(problem) = data_check_problem(check, &report.transition)
+    {
+        return Some(problem);
+    }
+    replay_problem(report.replay.as_ref()?)
+}
+
+/// Returns an error if the migration or the `init` function has failed, or has not finished in time.
+pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
+    let migration = report.migration.as_ref()?;
+    let MigrationOutcome::Failed(slug) = &migration.outcome else { return None };
+    let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
+    let exit = match slug {
+        Slug::ModuleDryRunUnfinished => Exit::REFUSED,
+        _ => Exit::MODULE_REJECTED,
+    };
+    let message = migration.message.clone().unwrap_or_default();
+    Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"))
+}
+
+fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Option<CliError> {
+    // Operators try the active module itself to find damaged data.
+    let is_active_module = *transition == Transition::None;
+    if is_active_module && let Some(reason) = &check.error {
+        let text = format!("the data does not fit the active module: {reason}");
+        let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
+        return Some(error.hint(
+            "to repair an index, deploy a new build (docs/build/migrations.md, \"Find and repair an index\")",
+        ));
+    }
+    if let Some(problem) = data_problem("the new module", check) {
+        return Some(problem);
+    }
+    if !check.complete {
+        let text = format!("there was only time to check {} of the stored values", check.values);
+        let error = CliError::new(Exit::REFUSED, Slug::ModuleDryRunUnfinished, text);
+        return Some(error.hint("give the check more time with --wait, at most 4m"));
+    }
+    None
+}
+
+fn replay_problem(replay: &ReplayReport) -> Option<CliError> {
+    if let Some(index) = replay.diverged_at {
+        let text =
+            format!("the active module did not reproduce its own results, from entry {index} on");
+        let error = CliError::new(Exit::UNHEALTHY, Slug::StateHashMismatch, text);
+        return Some(error.hint("compare the nodes with `quorate cluster hash`"));
+    }
+    let text = match replay.differing {
+        0 => return None,
+        1 => "the new module gives a different answer to a client".to_owned(),
+        count => format!("the new module gives {count} different answers to clients"),
+    };
+    let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text);
+    Some(
+        error.hint("the cluster is unchanged; if you want these answers, deploy without --dry-run"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report_with(check: DataCheckReport) -> DryRunReport {
+        DryRunReport {
+            transition: Transition::Migrate,
+            data_check: Some(check),
+            ..DryRunReport::default()
+        }
+    }
+
+    #[test]
+    fn unreadable_data_is_an_error() {
+        let reason = "malformed state in \"users\": missing field `age`";
+        let check = DataCheckReport { error: Some(reason.to_owned()), ..Default::default() };
+        let problem = dry_run_problem(&report_with(check)).unwrap();
+        assert_eq!(problem.exit(), Exit::MODULE_REJECTED);
+        assert_eq!(problem.slug(), Slug::ModuleDataUnreadable);
+    }
+
+    #[test]
+    fn incomplete_data_check_is_an_error() {
+        let unlisted = vec!["prices".to_owned()];
+        let complete = DataCheckReport { unlisted, complete: true, ..Default::default() };
+        let problem = dry_run_problem(&report_with(complete));
+        assert!(problem.is_none(), "an unlisted collection is only a warning");
+
+        let incomplete = DataCheckReport { values: 15, ..Default::default() };
+        let problem = dry_run_problem(&report_with(incomplete)).unwrap();
+        assert_eq!(problem.exit(), Exit::REFUSED);
+        assert_eq!(problem.slug(), Slug::ModuleDryRunUnfinished);
+    }
+
+    #[test]
+    fn replay_with_another_hash_is_an_error() {
+        let replay = ReplayReport { diverged_at: Some(1100), differing: 2, ..Default::default() };
+        let report = DryRunReport { replay: Some(replay), ..Default::default() };
+        assert_eq!(dry_run_problem(&report).unwrap().exit(), Exit::UNHEALTHY);
+    }
+}

@@ -1,0 +1,175 @@
+//! A deployment or dry run at all partitions of a service.
+//!
+//! No activation spans several clusters. To make a half-finished deployment unlikely, all partitions are checked
+//! first, and only then is the module activated in one after the other. If that is interrupted, the same deployment
+//! continues it, because a partition that already runs the module stays as it is.
+
+use futures::future::try_join_all;
+use quorate_admin_api::{DryRunReport, Mode};
+use quorate_schema::Place;
+
+use super::deployer::Deployer;
+use super::dry_run::migration_problem;
+use super::places::{check_clusters_differ, check_place};
+use super::{DeployedModule, Deployment};
+use crate::{CliError, Cluster, Result, Slug};
+
+/// A partition for [`deploy_in_turn`].
+#[derive(Debug, Clone, Copy)]
+pub struct PartitionTarget<'a> {
+    pub cluster: &'a Cluster,
+    /// The place that the cluster must have stored afterwards. `None` if the module needs no place.
+    pub place: Option<&'a Place>,
+}
+
+/// The failure of [`deploy_in_turn`].
+#[derive(Debug)]
+pub struct PartialDeployment {
+    /// The number of partitions that are done. It is also the index of the partition that has failed.
+    pub done: usize,
+    pub error: CliError,
+}
+
+/// The state of a partition that has passed the check.
+struct CheckedPartition<'a> {
+    cluster: &'a Cluster,
+    /// The hash of the module that was active at the check.
+    active: Option<String>,
+    /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
+    is_untouched: bool,
+}
+
+/// Deploys to one partition after the other, and gives each its place. Stops at the first failure.
+///
+/// `deploy` uploads and activates the module in the partition with the given index. `on_done` gets that index too.
+pub async fn deploy_in_turn(
+    targets: &[PartitionTarget<'_>],
+    deploy: impl AsyncFn(usize) -> Result<DeployedModule>,
+    on_done: impl Fn(usize, &DeployedModule),
+) -> Result<Vec<DeployedModule>, PartialDeployment> {
+    let mut results = Vec::new();
+    for (index, target) in targets.iter().enumerate() {
+        let stopped = |error| PartialDeployment { done: index, error };
+        let deployed = Box::pin(deploy(index)).await.map_err(stopped)?;
+        // An upgrade runs no `init`, so the cluster may still lack its place.
+        if let Some(place) = target.place {
+            Box::pin(target.cluster.store_place(place)).await.map_err(stopped)?;
+        }
+        on_done(index, &deployed);
+        results.push(deployed);
+    }
+    Ok(results)
+}
+
+impl Deployment<'_> {
+    /// Deploys to all partitions of a service that has several. Activates nothing unless all of them pass the checks.
+    pub async fn deploy_to_partitions(
+        &self,
+        partitions: &[&Cluster],
+        on_done: impl Fn(&Place, &DeployedModule),
+    ) -> Result<Vec<DeployedModule>> {
+        let places = self.check_places(partitions).await?;
+        let mut checked = Vec::new();
+        for &cluster in partitions {
+            checked.push(cluster.naming_errors(self.check_partition(cluster)).await?);
+        }
+        self.check_untouched(&checked).await?;
+
+        let mut targets = Vec::new();
+        for (&cluster, &place) in partitions.iter().zip(&places) {
+            targets.push(PartitionTarget { cluster, place: Some(place) });
+        }
+        let deploy = async |index: usize| {
+            let partition = &checked[index];
+            let mut deployer = self.deployer_for(partition.cluster).await?;
+            deployer.deploy(self, partition.active.clone()).await
+        };
+        let report_done =
+            |index: usize, deployed: &DeployedModule| on_done(places[index], deployed);
+        let result = deploy_in_turn(&targets, deploy, report_done).await;
+        result.map_err(|partial| explain_failure(partial, &places))
+    }
+
+    /// Tries the module on a copy of the data of each partition. Returns the reports in the order of the partitions.
+    pub async fn dry_run_on_partitions(
+        &self,
+        partitions: &[&Cluster],
+    ) -> Result<Vec<DryRunReport>> {
+        self.check_places(partitions).await?;
+        let dry_runs = partitions
+            .iter()
+            .map(|&cluster| cluster.naming_errors(self.dry_run_on_partition(cluster)));
+        try_join_all(dry_runs).await
+    }
+
+    /// Returns the place of each partition. One of several partitions always needs its place.
+    async fn check_places<'c>(&self, partitions: &[&'c Cluster]) -> Result<Vec<&'c Place>> {
+        check_clusters_differ(partitions).await?;
+        let checks =
+            partitions.iter().map(|&cluster| cluster.naming_errors(check_place(self, cluster)));
+        let places = try_join_all(checks).await?;
+        Ok(places.into_iter().flatten().collect())
+    }
+
+    /// Uploads the module, and checks it against the clients and the data of one partition.
+    async fn check_partition<'c>(&self, cluster: &'c Cluster) -> Result<CheckedPartition<'c>> {
+        let mut deployer = self.deployer_for(cluster).await?;
+        let before = deployer.overview_before(self).await?;
+        let is_active = self.has_hash(before.active.as_deref());
+        if !is_active {
+            Box::pin(deployer.upload_and_check(self, before.active.clone())).await?;
+        }
+        let is_untouched = !is_active && before.migration.is_none();
+        Ok(CheckedPartition { cluster, active: before.active, is_untouched })
+    }
+
+    /// Tries the migration in the partitions that no earlier run has touched. Asks before their data is deleted.
+    async fn check_untouched(&self, checked: &[CheckedPartition<'_>]) -> Result<()> {
+        let untouched: Vec<&Cluster> = checked
+            .iter()
+            .filter(|partition| partition.is_untouched)
+            .map(|partition| partition.cluster)
+            .collect();
+        let trials =
+            untouched.iter().map(|&cluster| cluster.naming_errors(self.try_migration(cluster)));
+        try_join_all(trials).await?;
+        if self.mode == Mode::Reinstall && !untouched.is_empty() {
+            let count = untouched.len();
+            self.dialog.confirm(&format!("this deletes the data of {count} partitions"))?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the migration fails in a dry run. The rest of the report does not count, because the operator may
+    /// want different answers.
+    async fn try_migration(&self, cluster: &Cluster) -> Result<()> {
+        let report = self.dry_run_on_partition(cluster).await?;
+        match migration_problem(&report) {
+            // The real migration may take longer than a dry run allows.
+            Some(problem) if problem.slug() == Slug::ModuleDryRunUnfinished => Ok(()),
+            Some(problem) => Err(problem),
+            None => Ok(()),
+        }
+    }
+
+    async fn dry_run_on_partition(&self, cluster: &Cluster) -> Result<DryRunReport> {
+        let mut deployer = self.deployer_for(cluster).await?;
+        deployer.dry_run(self).await
+    }
+
+    /// Prepares the steps at one partition, with a deadline of their own.
+    async fn deployer_for<'c>(&'c self, cluster: &'c Cluster) -> Result<Deployer<'c>> {
+        let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
+        deployer.pass_place_to_init(self, cluster.place()).await?;
+        Ok(deployer)
+    }
+}
+
+/// Adds to the error which partition has failed, and how far the deployment has come.
+fn explain_failure(partial: PartialDeployment, places: &[&Place]) -> CliError {
+    let PartialDeployment { done, error } = partial;
+    let text = format!("{done} of {} partitions are done", places.len());
+    let summary = CliError::new(error.exit(), error.slug(), text)
+        .hint("the same command continues the deployment");
+    error.about(&places[done].to_string()).and(summary)
+}

@@ -1,0 +1,85 @@
+//! Checks, before a deployment, that the clusters and the module fit the places in the file of services.
+//!
+//! A place is the position of a cluster in its service. The partition key of a call decides which partition has its
+//! data, so a cluster with data must never become a different partition.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use quorate_admin_api::Mode;
+use quorate_schema::{Place, Schema};
+
+use super::Deployment;
+use crate::place::{check_stored, service_info, wrong_place};
+use crate::{AdminClient, CliError, Cluster, Result, UnconfirmedPolicy};
+
+/// Checks that a cluster has its listed place, or can still take it.
+///
+/// Returns the place if the cluster must store it. That is so for one of several partitions, and for a module
+/// with messages.
+pub(super) async fn check_place<'a>(
+    deployment: &Deployment<'_>,
+    cluster: &'a Cluster,
+) -> Result<Option<&'a Place>> {
+    let Some(listed) = cluster.place() else { return Ok(None) };
+    let is_partitioned = listed.count > 1;
+    let schema = deployment.schema();
+    if is_partitioned {
+        check_partitionable(schema.as_ref())?;
+    }
+    let service = Box::pin(service_info(cluster.leader(cluster.deadline()))).await?;
+    match service.place {
+        Some(stored) => check_stored(listed, &stored).map_err(wrong_place)?,
+        None if is_partitioned => Box::pin(check_no_data_remains(deployment, cluster)).await?,
+        None => {}
+    }
+    let has_messages = schema.is_some_and(|schema| schema.has_messages());
+    if is_partitioned || has_messages { Ok(Some(listed)) } else { Ok(None) }
+}
+
+/// Checks that a cluster without a place is unused, or that the deployment deletes its data.
+async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -> Result<()> {
+    if Box::pin(cluster.is_unused()).await? {
+        return Ok(());
+    }
+    let get_modules = async |node: AdminClient| node.modules().await;
+    let overview = cluster.ask_leader(UnconfirmedPolicy::Retry, get_modules).await?;
+    // The active module is never reinstalled.
+    let is_active = deployment.has_hash(overview.active.as_deref());
+    if deployment.mode == Mode::Reinstall && !is_active {
+        return Ok(());
+    }
+    Err(wrong_place("the cluster has no place, but data that may belong to other partitions")
+        .hint("start with empty clusters, and import the data with `quorate call --lines`"))
+}
+
+/// Fails unless a module with this schema can run in several partitions.
+pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
+    let problem = match schema {
+        Some(schema) if schema.takes_a_place() => match schema.misrouted_message() {
+            Some(name) => format!("the outbox self/{name} must name the same key as its handler"),
+            None => return Ok(()),
+        },
+        _ => "the module has no key, message or outbox, so it cannot be a partition".to_owned(),
+    };
+    Err(CliError::input(problem).hint("docs/build/messages.md shows how to name a key"))
+}
+
+/// Fails if the file of services lists one cluster twice, under different addresses.
+pub(super) async fn check_clusters_differ(partitions: &[&Cluster]) -> Result<()> {
+    let get_status = async |node: AdminClient| node.status().await;
+    let requests = partitions.iter().map(|cluster| {
+        cluster.naming_errors(cluster.ask_leader(UnconfirmedPolicy::Retry, get_status))
+    });
+    let statuses = try_join_all(requests).await?;
+
+    let mut numbers_by_cluster_id = BTreeMap::new();
+    for (number, status) in (1..).zip(statuses) {
+        let Some(cluster_id) = status.cluster_id else { continue };
+        if let Some(earlier) = numbers_by_cluster_id.insert(cluster_id, number) {
+            let text = format!("partitions {earlier} and {number} are the same cluster");
+            return Err(wrong_place(text));
+        }
+    }
+    Ok(())
+}

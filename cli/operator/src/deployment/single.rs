@@ -1,0 +1,42 @@
+//! A deployment or dry run at a single cluster. That may be one partition of a service.
+
+use quorate_admin_api::{DryRunReport, Mode};
+
+use super::deployer::Deployer;
+use super::places::check_place;
+use super::{DeployedModule, Deployment};
+use crate::{Cluster, Result};
+
+impl Deployment<'_> {
+    /// Uploads, checks and activates the module. Asks before it deletes data.
+    pub async fn deploy(&self, cluster: &Cluster) -> Result<DeployedModule> {
+        let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
+        let place = check_place(self, cluster).await?;
+        deployer.pass_place_to_init(self, place).await?;
+
+        let before = deployer.overview_before(self).await?;
+        let is_active = self.has_hash(before.active.as_deref());
+        if self.mode == Mode::Reinstall && !is_active {
+            let owner = match before.history.last() {
+                Some(activation) => activation.name.as_str(),
+                None => "the active module",
+            };
+            self.dialog.confirm(&format!("this deletes the data of {owner}"))?;
+        }
+
+        let deployed = Box::pin(deployer.deploy(self, before.active)).await?;
+        // An upgrade runs no `init`, so the cluster may still lack its place.
+        if let Some(place) = place {
+            Box::pin(cluster.store_place(place)).await?;
+        }
+        Ok(deployed)
+    }
+
+    /// Tries the module on a copy of the data. [`dry_run_problem`](super::dry_run_problem) judges the report.
+    pub async fn dry_run(&self, cluster: &Cluster) -> Result<DryRunReport> {
+        let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
+        let place = check_place(self, cluster).await?;
+        deployer.pass_place_to_init(self, place).await?;
+        deployer.dry_run(self).await
+    }
+}

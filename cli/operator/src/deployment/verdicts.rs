@@ -1,0 +1,137 @@
+//! Decides from the leader's check whether a module may be activated.
+//!
+//! The report of the check has three parts: the changes that clients notice, the fate of the stored data, and the
+//! time for which commands will wait. In this file, `module` is the name of the new module in messages.
+
+use std::time::Duration;
+
+use quorate_admin_api::{CheckReport, DataChange, DataCheckReport, ExpectedPause};
+use quorate_schema::{Change, Impact};
+
+use super::ActivationSettings;
+use super::dialog::Dialog;
+use crate::escape::one_line;
+use crate::{CliError, Exit, Result, Slug};
+
+/// Fails if the report has a problem that the settings do not allow. Warns of lesser problems.
+pub(super) fn judge_check(
+    module: &str,
+    report: &CheckReport,
+    settings: &ActivationSettings,
+    dialog: &dyn Dialog,
+) -> Result<()> {
+    let clients = judge_clients(module, &report.changes, settings.break_clients);
+    let data = match &report.data {
+        Some(check) => judge_data(module, check, dialog),
+        None => Ok(()),
+    };
+    match (clients, data) {
+        // The user learns of both problems at once.
+        (Err(clients_error), Err(data_error)) => return Err(clients_error.and(data_error)),
+        (Err(error), Ok(())) | (Ok(()), Err(error)) => return Err(error),
+        (Ok(()), Ok(())) => {}
+    }
+    match settings.max_pause {
+        Some(limit) => judge_pause(report.pause, limit),
+        None => Ok(()),
+    }
+}
+
+fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()> {
+    let mut text = format!("{module} changes what clients see");
+    for change in changes {
+        text += &format!("\n  {}", one_line(&change.to_string()));
+    }
+    let breaks = changes.iter().any(|change| change.impact == Impact::Breaks);
+    if breaks && !may_break {
+        return Err(CliError::new(Exit::REFUSED, Slug::BreaksClients, text)
+            .hint("deploy it anyway with --break-clients"));
+    }
+    let is_risky = |change: &Change| change.opens_access() || change.impact == Impact::MayBreak;
+    if changes.iter().any(is_risky) {
+        tracing::warn!("{text}");
+    } else if !changes.is_empty() {
+        tracing::info!("{text}");
+    }
+    Ok(())
+}
+
+fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Result<()> {
+    if let Some(problem) = data_problem(module, check) {
+        return Err(problem);
+    }
+    for warning in &check.warnings {
+        dialog.warn(&one_line(warning));
+    }
+    // Only the leader of an earlier release lets an unfinished check pass.
+    if !check.complete {
+        let checked = match check.values {
+            0 => "the data was not checked, because the migration takes too long".to_owned(),
+            values => format!("only {values} of the stored values were checked"),
+        };
+        dialog
+            .warn(&format!("{checked}; `quorate module deploy --dry-run` takes more time for it"));
+    }
+    if !check.unlisted.is_empty() {
+        let names = one_line(&check.unlisted.join(", "));
+        dialog.warn(&format!(
+            "{module} does not list these collections, which were not checked: {names}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns an error if the module cannot read the data, or if it would lose or reinterpret some of it.
+pub(super) fn data_problem(module: &str, check: &DataCheckReport) -> Option<CliError> {
+    let reason = check.error.as_ref()?;
+    if check.changes.is_empty() {
+        Some(unreadable_data(module, reason, check.hint.as_deref()))
+    } else {
+        Some(lost_data(module, &check.changes))
+    }
+}
+
+fn unreadable_data(module: &str, reason: &str, remedy: Option<&str>) -> CliError {
+    let text = format!("{module} cannot read the data: {}", one_line(reason));
+    let remedy = remedy.unwrap_or(
+        "give new fields a default, or increase the state version, and convert all values in a migration",
+    );
+    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text)
+        .hint(format!("{}\n--skip-data-check deploys it anyway", one_line(remedy)))
+}
+
+/// `changes` must not be empty.
+fn lost_data(module: &str, changes: &[DataChange]) -> CliError {
+    let mut text = format!("{module} would lose or change stored data");
+    for change in changes {
+        text += &format!("\n  {}", one_line(&change.to_string()));
+        text += &format!("\n    {}", one_line(&change.remedy));
+    }
+    let first_path = one_line(&changes[0].place);
+    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text)
+        .hint(format!("if you want this, name each place: --accept '{first_path}'"))
+}
+
+fn judge_pause(pause: Option<ExpectedPause>, limit: Duration) -> Result<()> {
+    let Some(pause) = pause else {
+        let text = "the leader is too old to measure the pause";
+        return Err(CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
+            .hint("leave out --max-pause; --dry-run shows the time of the migration"));
+    };
+    if Duration::from_millis(pause.milliseconds) <= limit {
+        return Ok(());
+    }
+    let text = format!("commands would wait {}", describe_pause(pause));
+    Err(CliError::new(Exit::REFUSED, Slug::ModulePauseTooLong, text)
+        .hint("an upgrade of the rows and a staged index need no pause (docs/build/migrations.md)"))
+}
+
+/// Returns a phrase such as "about 2.5 s, in 3 steps".
+pub(super) fn describe_pause(pause: ExpectedPause) -> String {
+    let seconds = pause.milliseconds as f64 / 1000.0;
+    let time = if seconds < 10.0 { format!("{seconds:.1} s") } else { format!("{seconds:.0} s") };
+    match pause.steps {
+        1 => format!("about {time}, in one step"),
+        steps => format!("about {time}, in {steps} steps"),
+    }
+}

@@ -1,0 +1,98 @@
+//! Asks a cluster about its active module. A client that is not an operator has no admin API, so it sends the
+//! query `quorate.describe` instead, which nodes answer themselves.
+
+use quorate_client::{CallError, StaleQueryError};
+use quorate_gateway::description::{DESCRIBE_QUERY, Description};
+use quorate_schema::Schema;
+use tokio::time::{Instant, timeout_at};
+
+use crate::call_errors::unanswered_error;
+use crate::session::attempt_timeout;
+use crate::{CliError, Cluster, Discovery, Exit, Result, Slug};
+
+/// A description, as of one log entry.
+pub(crate) struct Described {
+    pub(crate) description: Description,
+    pub(crate) applied_index: u64,
+}
+
+impl Cluster {
+    /// Asks the first of `endpoints` that answers. This needs neither the admin API nor a leader.
+    pub(crate) async fn describe(
+        &self,
+        endpoints: Vec<String>,
+        deadline: Instant,
+    ) -> Result<Described> {
+        let query = self
+            .client(endpoints)
+            .attempt_timeout(attempt_timeout(deadline))
+            .query_stale_bytes(DESCRIBE_QUERY.to_vec());
+        let Ok(result) = timeout_at(deadline, query).await else {
+            return Err(CliError::unreachable("no node answers in time"));
+        };
+        // A node that does not know the query passes it to the module, which rejects it or answers something else.
+        let too_old = || {
+            let text = "the node is too old to describe its module";
+            CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
+        };
+        match result {
+            Ok(answer) => Ok(Described {
+                description: serde_json::from_slice(&answer.answer).map_err(|_| too_old())?,
+                applied_index: answer.applied_index.get(),
+            }),
+            Err(StaleQueryError::Refused(CallError::Rejected { .. })) => Err(too_old()),
+            Err(StaleQueryError::Refused(error)) => Err(unanswered_error(error)),
+            Err(error) => Err(CliError::unreachable(error.to_string())),
+        }
+    }
+
+    /// Gets the schema of the active module from the first node that answers.
+    pub async fn active_schema(&self, deadline: Instant) -> Result<Schema> {
+        self.discover_members(deadline).await?.active_schema(deadline).await
+    }
+}
+
+impl Discovery {
+    /// Like [`Cluster::active_schema`], with the members that are known already.
+    pub async fn active_schema(&self, deadline: Instant) -> Result<Schema> {
+        if !self.cluster.can_use_admin_api() {
+            return self.described_schema(deadline).await;
+        }
+        let json = self.ask_any(deadline, async |node| node.module_schema(None).await).await?;
+        parse_schema(&json)
+    }
+
+    /// Like [`Self::active_schema`], but never with the admin API.
+    pub(crate) async fn described_schema(&self, deadline: Instant) -> Result<Schema> {
+        let described = self.cluster.describe(self.all_endpoints(), deadline).await?;
+        let schema = described.description.schema.ok_or_else(|| {
+            CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
+        })?;
+        parse_schema(schema.to_string().as_bytes())
+    }
+
+    /// Returns the hash of the active module. Fails as unreachable while there is none, so that callers retry.
+    pub(crate) async fn active_module(&self, deadline: Instant) -> Result<[u8; 32]> {
+        if !self.cluster.can_use_admin_api() {
+            let described = self.cluster.describe(self.session_endpoints(), deadline).await?;
+            return Ok(described.description.module);
+        }
+        let overview = self.ask_any(deadline, async |node| node.modules().await).await?;
+        let mut hash = [0; 32];
+        hex::decode_to_slice(overview.active.unwrap_or_default(), &mut hash)
+            .map_err(|_| CliError::unreachable("no module is active yet"))?;
+        Ok(hash)
+    }
+}
+
+impl CliError {
+    /// Returns true if a request for a schema has failed because the module has none, or because the node is too old to
+    /// know schemas.
+    pub fn is_missing_schema(&self) -> bool {
+        matches!(self.slug(), Slug::NoSchema | Slug::NodeTooOld)
+    }
+}
+
+fn parse_schema(json: &[u8]) -> Result<Schema> {
+    Schema::parse(json).map_err(|error| CliError::host(error.to_string()))
+}

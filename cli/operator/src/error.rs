@@ -1,0 +1,254 @@
+//! Errors as the command line and the console report them: a stable slug, a message, a hint and an exit code.
+
+use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
+use quorate_node::config;
+
+use crate::compat::is_too_old;
+use crate::escape::escape_controls;
+use crate::slug::is_admission_rule;
+use crate::{Exit, Slug};
+
+pub type Result<T, E = CliError> = std::result::Result<T, E>;
+
+/// Error of a command. It can have several messages.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CliError(Box<Details>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Details {
+    exit: Exit,
+    slug: Slug,
+    messages: Vec<Message>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Message {
+    slug: Slug,
+    text: String,
+    /// Shows where the mistake is in a file.
+    location: Option<String>,
+    hint: Option<String>,
+}
+
+impl CliError {
+    pub fn new(exit: Exit, slug: Slug, text: impl Into<String>) -> Self {
+        let message = Message { slug, text: text.into(), location: None, hint: None };
+        Self(Box::new(Details { exit, slug, messages: vec![message] }))
+    }
+
+    /// Ends the command without a message and with exit code 0, because nobody reads its output any
+    /// more. An example is `| head -1`.
+    pub fn output_closed() -> Self {
+        Self(Box::new(Details { exit: Exit::OK, slug: Slug::HostError, messages: Vec::new() }))
+    }
+
+    /// A failure of this machine, not of the cluster.
+    pub fn host(text: impl Into<String>) -> Self {
+        Self::new(Exit::REFUSED, Slug::HostError, text)
+    }
+
+    /// The user gave something invalid.
+    pub fn input(text: impl Into<String>) -> Self {
+        Self::new(Exit::USAGE, Slug::InvalidInput, text)
+    }
+
+    /// No node was reached. Another attempt may succeed.
+    pub fn unreachable(text: impl Into<String>) -> Self {
+        Self::new(Exit::UNREACHABLE, Slug::Unreachable, text)
+    }
+
+    /// Adds advice to the last message. It may have several lines.
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        if let Some(message) = self.0.messages.last_mut() {
+            message.hint = Some(hint.into());
+        }
+        self
+    }
+
+    /// Begins the first message with its subject, such as a partition.
+    pub fn about(mut self, subject: &str) -> Self {
+        if let Some(message) = self.0.messages.first_mut() {
+            message.text = format!("{subject}: {}", message.text);
+        }
+        self
+    }
+
+    /// Appends the messages of another error. The exit code and the slug stay.
+    pub fn and(mut self, other: Self) -> Self {
+        self.0.messages.extend(other.0.messages);
+        self
+    }
+
+    /// Changes the exit code.
+    pub fn with_exit(mut self, exit: Exit) -> Self {
+        self.0.exit = exit;
+        self
+    }
+
+    pub fn slug(&self) -> Slug {
+        self.0.slug
+    }
+
+    pub fn exit(&self) -> Exit {
+        self.0.exit
+    }
+
+    /// Returns true if there is nothing to report.
+    pub fn is_silent(&self) -> bool {
+        self.0.messages.is_empty()
+    }
+
+    /// Returns the messages without slugs and hints.
+    pub fn message(&self) -> String {
+        let texts: Vec<_> = self.0.messages.iter().map(|message| message.text.as_str()).collect();
+        texts.join("\n")
+    }
+
+    /// Formats the error for a terminal.
+    pub fn text(&self, colored: bool) -> String {
+        let bold_red = if colored { "\x1b[1;31m" } else { "" };
+        let plain = if colored { "\x1b[0m" } else { "" };
+        let mut shown = String::new();
+        for message in &self.0.messages {
+            let slug = message.slug.text();
+            let text = escape_controls(&message.text);
+            shown += &format!("{bold_red}error[{slug}]{plain}: {text}\n");
+            if let Some(location) = &message.location {
+                shown += &format!("{location}\n");
+            }
+            if let Some(hint) = &message.hint {
+                shown += &format!("  hint: {}\n", hint.replace('\n', "\n        "));
+            }
+        }
+        shown
+    }
+
+    /// Formats the error like one of the admin API.
+    pub fn json(&self) -> String {
+        let with_location = |message: &Message| match &message.location {
+            Some(location) => format!("{}\n{location}", message.text),
+            None => message.text.clone(),
+        };
+        let messages: Vec<_> = self.0.messages.iter().map(with_location).collect();
+        let error = ErrorBody {
+            code: self.0.slug.text().to_owned(),
+            message: messages.join("\n"),
+            hint: self.0.messages.iter().find_map(|message| message.hint.clone()),
+            leader: None,
+        };
+        let json = serde_json::to_string(&ApiError { error });
+        escape_controls(&json.expect("strings can be written as JSON"))
+    }
+}
+
+impl From<config::Error> for CliError {
+    fn from(error: config::Error) -> Self {
+        let messages = error.problems().iter().map(|problem| Message {
+            slug: Slug::ConfigInvalid,
+            text: problem.message.clone(),
+            location: problem.place.clone(),
+            hint: problem.hint.clone(),
+        });
+        let messages = messages.collect();
+        Self(Box::new(Details { exit: Exit::USAGE, slug: Slug::ConfigInvalid, messages }))
+    }
+}
+
+impl From<ErrorBody> for CliError {
+    fn from(error: ErrorBody) -> Self {
+        if is_too_old(&error) {
+            let text = format!("the node is too old for this command: {}", error.message);
+            return Self::new(Exit::REFUSED, Slug::NodeTooOld, text)
+                .hint("upgrade the nodes, or use the `quorate` of their release");
+        }
+        let slug = slug_of(&error);
+        let exit = match slug {
+            Slug::ModuleRejected | Slug::ModuleDataUnreadable | Slug::ModuleLosesData => {
+                Exit::MODULE_REJECTED
+            }
+            Slug::NoLeader => Exit::UNREACHABLE,
+            Slug::NodeError | Slug::OutcomeUnknown => Exit::UNKNOWN,
+            _ => Exit::REFUSED,
+        };
+        let text = match slug {
+            Slug::NodeError => format!("{} ({})", error.message, error.code),
+            _ => error.message,
+        };
+        let failure = Self::new(exit, slug, text);
+        match error.hint {
+            Some(hint) => failure.hint(hint),
+            None => failure,
+        }
+    }
+}
+
+/// Returns the slug for an error of a node. Only a known refusal means that nothing was applied.
+fn slug_of(error: &ErrorBody) -> Slug {
+    use ErrorCode::*;
+    if let Some(slug) = Slug::of(&error.code) {
+        return slug;
+    }
+    match error.known_code() {
+        Some(LimitInvalid | LimitUnknown) => Slug::LimitsRefused,
+        Some(CannotLead | MajorityLost | NodeUnknown | NotFormed | SeatTaken | TooManyNodes) => {
+            Slug::MembersRefused
+        }
+        Some(code) if code.is_refusal() => Slug::NotApplied,
+        // An activation fails with the name of the admission rule that the module breaks.
+        None if is_admission_rule(&error.code) => Slug::ModuleRejected,
+        _ => Slug::NodeError,
+    }
+}
+
+impl From<quorate_backup::Error> for CliError {
+    fn from(error: quorate_backup::Error) -> Self {
+        use quorate_backup::Error;
+        let refused = |slug| Self::new(Exit::REFUSED, slug, error.to_string());
+        match error {
+            Error::Store { .. } => refused(Slug::ArchiveUnreachable),
+            Error::Damaged { .. } => refused(Slug::ArchiveDamaged)
+                .hint("`quorate explain archive-damaged` says what can be saved"),
+            Error::Incomplete(_) => refused(Slug::ArchiveIncomplete),
+            Error::Lost(_) => refused(Slug::ArchiveIncomplete).hint(
+                "`quorate backup list` shows all gaps; after `quorate backup accept`, only new ones fail",
+            ),
+            Error::Locked(text) => Self::input(text)
+                .hint("name the private key with --key; `quorate backup verify --no-replay` needs none"),
+            Error::Ambiguous(text) => Self::input(text)
+                .hint("choose one with --cluster; `quorate backup list` shows their times"),
+            Error::Cluster(_) => Self::unreachable(error.to_string()),
+            Error::NotActivated(_) => {
+                Self::new(Exit::MODULE_REJECTED, Slug::ModuleRejected, error.to_string())
+            }
+            Error::Fault(_) => refused(Slug::HostError),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_refusal_says_that_nothing_was_applied() {
+        for (code, slug, exit) in [
+            ("busy", Slug::NotApplied, Exit::REFUSED),
+            ("majority-lost", Slug::MembersRefused, Exit::REFUSED),
+            ("module-name", Slug::ModuleName, Exit::REFUSED),
+            ("module-import", Slug::ModuleRejected, Exit::MODULE_REJECTED),
+            ("outcome-unknown", Slug::OutcomeUnknown, Exit::UNKNOWN),
+            ("fault", Slug::NodeError, Exit::UNKNOWN),
+            ("timeout", Slug::NodeError, Exit::UNKNOWN),
+            ("of-a-later-release", Slug::NodeError, Exit::UNKNOWN),
+        ] {
+            let body = ErrorBody {
+                code: code.to_owned(),
+                message: "why".into(),
+                hint: None,
+                leader: None,
+            };
+            let error = CliError::from(body);
+            assert_eq!((error.slug(), error.exit()), (slug, exit), "{code}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Judges the health of a cluster, for `quorate cluster status`, `quorate service list` and the console.
+//!
+//! The verdict has two sources. Every node reports its own status (`nodes.rs`). The leader also lists the members
+//! (`members.rs`), because only the leader notices a node that runs but takes no part in the cluster. `report.rs`
+//! combines both, and `service_list.rs` compares the reports of several clusters.
+
+mod backup;
+mod members;
+mod nodes;
+mod report;
+mod service;
+mod service_list;
+
+use std::time::Duration;
+
+use quorate_admin_api::{ErrorBody, MemberStatus};
+use tokio::time::Instant;
+
+pub use self::backup::BackupVerdict;
+pub use self::nodes::{NodeReport, NodeStatus, describe_module};
+pub use self::report::ClusterReport;
+use self::report::find_leader;
+pub use self::service_list::{ClusterHealth, ClusterSummary, ListedPartition, ServiceList};
+use crate::leader::LeaderClient;
+use crate::survey::Survey;
+use crate::{AdminClient, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};
+
+/// Time limit for each request to the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    /// Asks all nodes for their status until `deadline`, then asks the leader, and judges the answers.
+    ///
+    /// # Errors
+    /// If nothing is known about the cluster: no endpoint names a member, or the nodes refuse the identity. An
+    /// unhealthy cluster is not an error.
+    pub async fn health(&self, deadline: Instant) -> Result<ClusterReport> {
+        let survey = Box::pin(self.survey(deadline)).await?;
+        if let Some(refusal) = refusal_without_any_status(&survey) {
+            return Err(refusal.clone().into());
+        }
+        let Some(leader_admin) = admin_of_leader(&survey) else {
+            return Ok(ClusterReport::new(survey, Ok(Vec::new())));
+        };
+        let members = match Box::pin(self.list_members(&leader_admin)).await {
+            Ok(members) => members,
+            // Nodes of 0.1.2 do not list the members for the role `backup`.
+            Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
+                return Ok(ClusterReport::new(survey, Ok(Vec::new())));
+            }
+            Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
+        };
+        let leader = self.leader_at(&leader_admin);
+        let service_problems = Box::pin(service::problems(leader, self.place())).await;
+        let mut report = ClusterReport::new(survey, Ok(members));
+        report.service_problems = Some(service_problems);
+        Ok(report)
+    }
+
+    async fn list_members(&self, leader_admin: &str) -> Result<Vec<MemberStatus>> {
+        let mut leader = self.leader_at(leader_admin);
+        let list = async |node: AdminClient| node.members().await;
+        leader.request(UnconfirmedPolicy::Retry, list).await
+    }
+
+    fn leader_at(&self, admin: &str) -> LeaderClient {
+        self.leader(Instant::now() + LEADER_TIMEOUT).at(admin.to_owned())
+    }
+}
+
+/// Returns the first refusal, if no node has given its status.
+fn refusal_without_any_status(survey: &Survey) -> Option<&ErrorBody> {
+    if survey.statuses().next().is_some() {
+        return None;
+    }
+    survey.nodes.iter().find_map(|node| match &node.status {
+        Err(RequestError::Refused(_, refusal)) => Some(refusal),
+        _ => None,
+    })
+}
+
+/// Returns `None` if no node leads, or if the nodes belong to different clusters.
+fn admin_of_leader(survey: &Survey) -> Option<String> {
+    if survey.different_clusters().is_some() {
+        return None;
+    }
+    find_leader(survey).map(|leader| leader.member.admin.clone())
+}
+
+#[cfg(test)]
+mod health_test;

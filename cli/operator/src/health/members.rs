@@ -1,0 +1,61 @@
+//! Judges the members by the leader's list. The list also has ids that are reserved for nodes which have not joined
+//! yet: one for each unused token, and one for each open seat.
+
+use quorate_admin_api::MemberStatus;
+use quorate_node::admin::LAG_MAX;
+use quorate_raft::seat::seat_of;
+
+/// Returns the leader's note about a member, with its subject.
+pub(super) fn member_note(member: &MemberStatus) -> Option<String> {
+    let note = member.note.as_ref()?;
+    if member.is_about_seat() {
+        // Such a note already names the seat and its nodes.
+        return Some(note.clone());
+    }
+    Some(format!("node {}: {note}", member.id))
+}
+
+/// Returns the reason why the member `id` does not help the cluster, if there is one.
+pub(super) fn member_problem(id: u64, members: &[MemberStatus]) -> Option<String> {
+    let member = members.iter().find(|member| member.id == id)?;
+    if !member.answers {
+        return Some(format!("node {id} does not answer the leader"));
+    }
+    if let Some(behind) = member.behind
+        && behind > LAG_MAX
+    {
+        return Some(format!("node {id} lacks {behind} log entries"));
+    }
+    if member.voter || stays_a_learner(member, members) {
+        return None;
+    }
+    Some(format!("node {id} is still joining or leaving"))
+}
+
+/// Returns the problem of a member that the survey has not asked, because it has no address of its own.
+pub(super) fn unsurveyed_member_problem(
+    member: &MemberStatus,
+    members: &[MemberStatus],
+) -> Option<String> {
+    if has_joined(member) {
+        return member_problem(member.id, members);
+    }
+    if member.is_about_seat() {
+        return Some(format!("seat {} is open, and has no node yet", seat_of(member.id)));
+    }
+    // A token may stay unused.
+    None
+}
+
+/// A learner stays a learner only if its vote would make the number of voters even. Two learners get their votes
+/// together.
+fn stays_a_learner(learner: &MemberStatus, members: &[MemberStatus]) -> bool {
+    let voters = members.iter().filter(|member| member.voter).count();
+    let learners = members.iter().filter(|member| !member.voter && has_joined(member)).count();
+    learner.is_spare() && voters % 2 == 1 && learners == 1
+}
+
+/// The leader knows how far a node is behind only after the node has joined.
+fn has_joined(member: &MemberStatus) -> bool {
+    member.behind.is_some()
+}

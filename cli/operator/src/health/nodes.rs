@@ -1,0 +1,125 @@
+//! Judges one node by the status that it reports, or by its silence.
+
+use quorate_admin_api::{ConsistencyOutcome, Health, MemberStatus, ModuleStatus, Role, Status};
+use quorate_protocol::v2::Member;
+use serde::Serialize;
+
+use super::members::member_problem;
+use crate::RequestError;
+use crate::survey::SurveyedNode;
+
+#[derive(Debug, Serialize)]
+pub struct NodeReport {
+    #[serde(flatten)]
+    pub status: NodeStatus,
+    pub problems: Vec<String>,
+    /// The member that is expected at the address. A different node may have answered.
+    #[serde(skip)]
+    pub member: Member,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum NodeStatus {
+    Answered(Box<Status>),
+    /// The node did not answer, or refused the request.
+    #[serde(rename_all = "kebab-case")]
+    Silent {
+        node_id: String,
+        /// The client endpoint.
+        client: String,
+        error: String,
+    },
+}
+
+impl NodeReport {
+    /// `members` is the leader's list of the members.
+    pub(super) fn new(node: SurveyedNode, members: &[MemberStatus]) -> Self {
+        match node.status {
+            Ok(status) => Self::answered(node.member, status, members),
+            Err(error) => Self::silent(node.member, &error),
+        }
+    }
+
+    fn answered(member: Member, status: Status, members: &[MemberStatus]) -> Self {
+        let expected_id = member.node.0;
+        let mut problems = node_problems(&status);
+        if status.node_id != expected_id {
+            let id = status.node_id;
+            problems.push(format!("node {id} answers at the address of node {expected_id}"));
+        } else if let Some(problem) = member_problem(expected_id, members) {
+            problems.push(problem);
+        }
+        Self { status: NodeStatus::Answered(Box::new(status)), problems, member }
+    }
+
+    fn silent(member: Member, error: &RequestError) -> Self {
+        let id = member.node;
+        let problem = match error {
+            RequestError::Refused(..) => format!("node {id} refuses the request: {error}"),
+            _ => format!("node {id} does not answer: {error}"),
+        };
+        let status = NodeStatus::Silent {
+            node_id: id.to_string(),
+            client: member.client.clone(),
+            error: error.to_string(),
+        };
+        Self { status, problems: vec![problem], member }
+    }
+
+    pub(super) fn answer(&self) -> Option<&Status> {
+        match &self.status {
+            NodeStatus::Answered(status) => Some(&**status),
+            NodeStatus::Silent { .. } => None,
+        }
+    }
+}
+
+/// Returns the problems that a node reports about itself.
+fn node_problems(status: &Status) -> Vec<String> {
+    let id = status.node_id;
+    let health = status.health.as_ref();
+    if let Some(obstacle) = health.and_then(Health::obstacle) {
+        return vec![format!("node {id} is not part of a cluster: {obstacle}")];
+    }
+
+    let mut problems = Vec::new();
+    let own_problem = health.and_then(|health| health.problem.as_ref());
+    let check = status.consistency_check.as_ref();
+    if status.role == Role::Stopped {
+        problems.push(format!("node {id} is starting or stopping"));
+    } else if let Some(problem) = own_problem {
+        problems.push(format!("node {id}: {problem}"));
+    } else if check.is_some_and(|check| check.outcome != ConsistencyOutcome::Agrees) {
+        problems.push(format!("node {id}: the data of the nodes differs"));
+    }
+    if status.module.is_none() {
+        problems.push(format!("node {id} has no active module"));
+    }
+    let warnings = [&status.other_cluster, &status.disk, &status.identity, &status.users];
+    for warning in warnings.into_iter().flatten() {
+        problems.push(format!("node {id}: {warning}"));
+    }
+    problems
+}
+
+/// Returns the facts about a node that operators should know, but that do not make it unhealthy.
+pub(super) fn node_notes(status: &Status) -> Vec<String> {
+    let id = status.node_id;
+    let mut notes = Vec::new();
+    if status.drained {
+        notes.push(format!("node {id}: drained, until `quorate cluster drain --off` or a restart"));
+    }
+    if let Some(expiry) = &status.certificate {
+        notes.push(format!("node {id}: {expiry}"));
+    }
+    for seat in &status.closed_seats {
+        notes.push(format!("seat {seat}: a node waits for `quorate cluster seat open {seat}`"));
+    }
+    notes
+}
+
+/// Returns the name, the version and the start of the hash, such as `kv 0.1.0 (01234567)`.
+pub fn describe_module(module: &ModuleStatus) -> String {
+    format!("{} {} ({:.8})", module.name, module.version, module.hash)
+}

@@ -1,0 +1,166 @@
+//! Judges all clusters in a file of services: each one by its own report, and then against the others.
+
+use futures::future::join_all;
+use quorate_schema::Place;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::nodes::describe_module;
+use super::report::ClusterReport;
+use crate::{CliError, Cluster, Exit, Result, Slug};
+
+/// One cluster in the file of services.
+#[derive(Debug)]
+pub struct ListedPartition {
+    pub place: Place,
+    pub endpoints: Vec<String>,
+    /// Base URLs of the HTTP API.
+    pub http: Vec<String>,
+    /// An error if its identity cannot be read.
+    pub cluster: Result<Cluster>,
+}
+
+/// The JSON of `quorate service list`.
+#[derive(Debug, Serialize)]
+pub struct ServiceList {
+    healthy: bool,
+    pub clusters: Vec<ClusterSummary>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ClusterSummary {
+    pub service: String,
+    pub partition: u32,
+    /// The number of partitions that the service has.
+    pub partitions: u32,
+    pub health: ClusterHealth,
+    problems: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<String>,
+    /// The active module of the node that has applied the most entries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub module: Option<String>,
+    endpoints: Vec<String>,
+    pub http: Vec<String>,
+    #[serde(skip)]
+    place: Place,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterHealth {
+    Healthy,
+    Unhealthy,
+    /// No node has given its status.
+    Unknown,
+}
+
+impl ServiceList {
+    /// Asks all clusters at once. The partitions of a service must follow each other, in their order.
+    pub async fn ask(partitions: Vec<ListedPartition>, deadline: Instant) -> Self {
+        let requests = partitions.into_iter().map(|listed| ClusterSummary::ask(listed, deadline));
+        let mut clusters = join_all(requests).await;
+        mark_shared_clusters(&mut clusters);
+        mark_mixed_modules(&mut clusters);
+        let healthy = clusters.iter().all(|cluster| cluster.health == ClusterHealth::Healthy);
+        Self { healthy, clusters }
+    }
+
+    /// Fails with all problems if a cluster is unhealthy, or if its health is unknown.
+    pub fn verdict(&self) -> Result<()> {
+        if self.healthy {
+            return Ok(());
+        }
+        let mut lines = Vec::new();
+        for cluster in &self.clusters {
+            for problem in &cluster.problems {
+                let indented = problem.replace('\n', "\n  ");
+                lines.push(format!("{}: {indented}", cluster.place));
+            }
+        }
+        Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, lines.join("\n  "))
+            .hint("`quorate --service NAME --partition N cluster status` shows the nodes of one"))
+    }
+}
+
+impl ClusterSummary {
+    async fn ask(listed: ListedPartition, deadline: Instant) -> Self {
+        let mut summary = Self {
+            service: listed.place.service.clone(),
+            partition: listed.place.partition,
+            partitions: listed.place.count,
+            health: ClusterHealth::Unknown,
+            problems: Vec::new(),
+            cluster_id: None,
+            module: None,
+            endpoints: listed.endpoints,
+            http: listed.http,
+            place: listed.place,
+        };
+        match Box::pin(report_of(listed.cluster, deadline)).await {
+            Ok(report) => summary.fill_in(&report),
+            Err(error) => summary.problems.push(error.message()),
+        }
+        summary
+    }
+
+    fn fill_in(&mut self, report: &ClusterReport) {
+        self.problems = report.all_problems();
+        let Some(status) = report.newest_status() else { return };
+        self.health = if self.problems.is_empty() {
+            ClusterHealth::Healthy
+        } else {
+            ClusterHealth::Unhealthy
+        };
+        self.cluster_id.clone_from(&status.cluster_id);
+        self.module = status.module.as_ref().map(describe_module);
+    }
+
+    fn add_problem(&mut self, problem: String) {
+        self.health = ClusterHealth::Unhealthy;
+        self.problems.push(problem);
+    }
+}
+
+async fn report_of(cluster: Result<Cluster>, deadline: Instant) -> Result<ClusterReport> {
+    let cluster = cluster?;
+    cluster.check_operator()?;
+    cluster.health(deadline).await
+}
+
+/// Finds different addresses that lead to one cluster, which the file alone does not show.
+fn mark_shared_clusters(clusters: &mut [ClusterSummary]) {
+    let duplicates: Vec<Option<Place>> =
+        clusters.iter().map(|cluster| other_place_of(cluster, clusters)).collect();
+    for (cluster, duplicate) in clusters.iter_mut().zip(duplicates) {
+        if let Some(place) = duplicate {
+            cluster.add_problem(format!("this is the same cluster as {place}"));
+        }
+    }
+}
+
+/// Returns the first other place whose addresses lead to the same cluster.
+fn other_place_of(cluster: &ClusterSummary, all: &[ClusterSummary]) -> Option<Place> {
+    let id = cluster.cluster_id.as_ref()?;
+    let duplicate = all
+        .iter()
+        .find(|other| other.cluster_id.as_ref() == Some(id) && other.place != cluster.place)?;
+    Some(duplicate.place.clone())
+}
+
+/// Finds the partitions that a deployment to their service has not reached.
+fn mark_mixed_modules(clusters: &mut [ClusterSummary]) {
+    for partitions in clusters.chunk_by_mut(|one, next| one.service == next.service) {
+        let mut with_module = partitions.iter_mut().filter(|cluster| cluster.module.is_some());
+        let Some(first) = with_module.next() else { continue };
+        for cluster in with_module {
+            if cluster.module != first.module {
+                cluster.add_problem(format!(
+                    "it runs a different module from partition {}: complete the deployment",
+                    first.partition
+                ));
+            }
+        }
+    }
+}

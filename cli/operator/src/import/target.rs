@@ -1,0 +1,167 @@
+//! The part of an import that goes to one cluster. Each partition has its own journal, because it can be restored or
+//! reinstalled alone.
+//!
+//! A target is used in two passes over the file. The first pass sends nothing: it shows all commands to the target,
+//! which works out where to continue ([`Resumption`]). The second pass skips the commands that are done, and sends the
+//! others.
+
+use std::time::SystemTime;
+
+use serde_json::value::RawValue;
+
+use super::file::{CommandFile, CommandLine};
+use super::journal::{Journal, chain_hash};
+use super::past::Past;
+use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender};
+use crate::{Cluster, Result};
+
+pub(super) struct Target<'a> {
+    pub(super) cluster: &'a Cluster,
+    journal: Journal,
+    resumption: Resumption,
+    sender: KeyedSender,
+    /// The cluster's applied index before this run.
+    index_before_run: u64,
+    /// The number of this target's commands that the second pass has reached.
+    reached: usize,
+}
+
+/// The work of the first pass.
+enum Resumption {
+    /// The import begins. The first pass hashes all commands into its id, and marks those before `from_line` as done.
+    New { from_line: Option<usize> },
+    /// An earlier run has sent commands. The first pass hashes the same number of commands of the file. The result
+    /// must equal the hash in the journal.
+    Continued { left_to_hash: usize, hash: String },
+}
+
+/// Says when a command took effect.
+pub(super) enum Applied {
+    InThisRun,
+    /// The cluster has recognised the idempotency key.
+    InEarlierRun,
+}
+
+impl<'a> Target<'a> {
+    /// Opens and locks the journal. With `from_line`, the import begins again, whatever the journal says.
+    pub(super) fn open(past: Past<'a>, from_line: Option<usize>) -> Result<Self> {
+        let mut journal = match from_line {
+            None => Journal::open(past.journal_path)?,
+            Some(_) => Journal::open_as_empty(past.journal_path)?,
+        };
+        let is_data_deleted = past.reinstall_index > journal.reinstall_index();
+        let resumption = if journal.is_empty() || is_data_deleted {
+            let seed = id_seed(past.reinstall_index, from_line);
+            journal.restart(seed, past.reinstall_index, past.last_activation);
+            Resumption::New { from_line }
+        } else {
+            Resumption::Continued { left_to_hash: journal.sent_count(), hash: String::new() }
+        };
+        Ok(Self {
+            cluster: past.cluster,
+            journal,
+            resumption,
+            sender: KeyedSender::new(past.cluster),
+            index_before_run: past.applied_index,
+            reached: 0,
+        })
+    }
+
+    /// In the first pass, takes a command that goes to this target.
+    pub(super) fn read_own_command(&mut self, line: &CommandLine) {
+        let command = line.json.get();
+        match &mut self.resumption {
+            Resumption::New { from_line } => {
+                self.journal.add_to_id(command);
+                if from_line.is_some_and(|first| line.number < first) {
+                    self.journal.advance(command);
+                }
+            }
+            Resumption::Continued { left_to_hash, hash } => {
+                if *left_to_hash > 0 {
+                    *left_to_hash -= 1;
+                    *hash = chain_hash(hash, command);
+                }
+            }
+        }
+    }
+
+    /// In the first pass, takes a command that goes to another partition. It counts for the id too, because two
+    /// different inputs can have the same commands for this partition.
+    pub(super) fn read_other_command(&mut self, line: &CommandLine) {
+        if matches!(self.resumption, Resumption::New { .. }) {
+            self.journal.add_to_id(line.json.get());
+        }
+    }
+
+    /// After the first pass, fails with the reason if `file` does not continue the input of earlier runs.
+    pub(super) fn check_input(&self, file: &CommandFile) -> Result<(), String> {
+        let name = &file.name;
+        // Only the user knows whether this is the earlier input with more lines, or a new one.
+        if let Some(finished) = self.journal.finished_pipe()
+            && file.pipe_hash.as_deref() != Some(finished)
+        {
+            return Err(format!("{name} begins like the input of a finished import"));
+        }
+        if let Resumption::Continued { hash, .. } = &self.resumption
+            && hash != self.journal.sent_hash()
+        {
+            let sent = self.journal.sent_count();
+            return Err(format!(
+                "an earlier run has sent {sent} commands of {name}, and these have changed"
+            ));
+        }
+        Ok(())
+    }
+
+    /// In the second pass, moves on to this target's next command. Returns true if that command is done already.
+    pub(super) fn skip_if_done(&mut self) -> bool {
+        self.reached += 1;
+        self.reached <= self.journal.done_count()
+    }
+
+    /// Repeats the next command until it has an outcome, or until the cluster's timeout. The outcome reaches the file
+    /// of the journal only with the next command, or with [`Self::save_journal`].
+    pub(super) async fn send(&mut self, json: &RawValue) -> Result<Applied> {
+        let command = KeyedCommand::from_json(self.journal.idempotency_key(), json);
+        let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
+        match outcome {
+            KeyedOutcome::Applied(index) => {
+                self.journal.advance(json.get());
+                let is_new = index > self.index_before_run;
+                Ok(if is_new { Applied::InThisRun } else { Applied::InEarlierRun })
+            }
+            KeyedOutcome::Refused(error) => {
+                self.journal.note_refusal();
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns true if a command was sent, and its outcome is unknown.
+    pub(super) fn has_pending_command(&self) -> bool {
+        self.journal.is_pending()
+    }
+
+    pub(super) fn save_journal(&self) -> Result<()> {
+        self.journal.save()
+    }
+
+    /// Saves the journal for the last time. `finished_pipe` is the hash of a pipe that was imported to its end.
+    pub(super) fn end_run(&mut self, finished_pipe: Option<&str>) -> Result<()> {
+        self.journal.set_finished_pipe(finished_pipe);
+        self.journal.save()
+    }
+}
+
+/// Returns the string from which the id of an import is hashed, together with all commands.
+///
+/// Equal inputs get equal ids on any machine, so the cluster recognises a repeat even without a journal. With
+/// `from_line`, the user wants commands to be sent again, so the current time makes the id unique.
+fn id_seed(reinstall_index: u64, from_line: Option<usize>) -> String {
+    match from_line {
+        // Release 0.1.3 hashes these exact words. Different ones would change all idempotency keys.
+        None => format!("{reinstall_index} None"),
+        Some(_) => format!("{reinstall_index} Some({:?})", SystemTime::now()),
+    }
+}

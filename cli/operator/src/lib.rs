@@ -1,0 +1,68 @@
+//! Operates running clusters, for the command line and the console.
+//!
+//! A [`Cluster`] has the endpoints, the identity, the tunnel and the time limit. Everything else starts
+//! from that value:
+//!
+//! ```ignore
+//! let limits = cluster.ask_any(async |node| node.limits().await).await?;
+//! let seat = cluster.ask_leader(UnconfirmedPolicy::Retry, async |node| node.open_seat(4).await).await?;
+//! ```
+//!
+//! This crate chooses the node, retries, and recognises nodes of older releases (`compat.rs`). It parses no
+//! flags and prints nothing. Long tasks report to a [`Progress`].
+
+pub mod access;
+mod admin_api;
+mod any_node;
+pub mod backup;
+mod call;
+mod call_errors;
+mod cluster;
+mod compat;
+mod converter;
+mod credentials;
+pub mod deployment;
+mod description;
+mod discovery;
+mod error;
+pub mod escape;
+mod exit_code;
+pub mod formation;
+pub mod hashes;
+pub mod health;
+mod http;
+mod identity;
+pub mod import;
+mod keyed;
+mod leader;
+mod members;
+pub mod module_log;
+mod partitions;
+mod place;
+mod progress;
+pub mod relay;
+mod session;
+mod session_list;
+mod slug;
+pub mod snapshot;
+mod survey;
+mod time_units;
+mod tunnel;
+
+pub use admin_api::{AdminClient, LogFilter};
+pub use call::{CallKind, Reply, UserPayload};
+pub use call_errors::call_error;
+pub use cluster::Cluster;
+pub use converter::PayloadConverter;
+pub use credentials::SessionCredentials;
+pub use discovery::Discovery;
+pub use error::{CliError, Result};
+pub use exit_code::Exit;
+pub use http::{RequestError, get_plain};
+pub use identity::{Identities, Identity, read_tls};
+pub use leader::UnconfirmedPolicy;
+pub use partitions::Partitions;
+pub use progress::Progress;
+pub use session::Session;
+pub use slug::{Slug, page_of, page_of_rule};
+pub use time_units::SuspectTime;

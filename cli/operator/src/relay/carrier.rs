@@ -1,0 +1,85 @@
+//! Runs the rounds of one pair. A [`Courier`] decides which requests to send. This file sends them, and adds a backoff
+//! after failures.
+
+use std::time::Duration;
+
+use quorate_guest::__private::relay::{Courier, PairId, Step};
+use tokio::time::sleep;
+
+use super::links::Links;
+use super::problem_log::ProblemLog;
+
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// A stopped pair waits for a person, and each attempt may use all the fuel of its receiver.
+const BACKOFF_MAX: Duration = Duration::from_secs(8);
+
+/// The state of one pair. It is kept between rounds.
+pub(super) struct Carrier {
+    pub(super) id: PairId,
+    courier: Courier,
+    problem: ProblemLog,
+    /// Doubles while the pair stays stopped for the same reason.
+    backoff: Duration,
+}
+
+/// The reason why no further round follows at once.
+enum Ending {
+    /// No message waits.
+    Drained,
+    /// The sender has stored this reason why the pair cannot go on.
+    Stopped(String),
+    /// A cluster gave no answer, or the sender could not store a reason.
+    Failed(String),
+}
+
+impl Carrier {
+    pub(super) fn new(id: PairId, links: &Links) -> Self {
+        let receiver = id.receiver();
+        let subject = format!("messages from {} to {receiver} {}", id.from, id.to.partition);
+        let courier = Courier::new(id.clone(), links.partition_count(receiver));
+        Self { id, courier, problem: ProblemLog::new(subject), backoff: BACKOFF_MIN }
+    }
+
+    /// Runs rounds until no message waits, and then gives the carrier back. After a problem, it returns only when the
+    /// next attempt is due.
+    pub(super) async fn carry(mut self, links: &Links) -> Self {
+        match self.run_rounds(links).await {
+            Ending::Drained => {
+                self.problem.clear();
+                return self;
+            }
+            Ending::Stopped(reason) if self.problem.is_current(&reason) => {
+                self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+            }
+            Ending::Stopped(reason) | Ending::Failed(reason) => {
+                self.problem.set(reason);
+                self.backoff = BACKOFF_MIN;
+            }
+        }
+        sleep(self.backoff).await;
+        self
+    }
+
+    async fn run_rounds(&mut self, links: &Links) -> Ending {
+        let mut request = self.courier.start();
+        loop {
+            let outcome = match links.send(request).await {
+                Ok(outcome) => outcome,
+                Err(why) => return Ending::Failed(why),
+            };
+            request = match self.courier.next(outcome) {
+                Step::Send(next) => next,
+                Step::Failed(why) => return Ending::Failed(why),
+                Step::Done { pair, .. } => {
+                    if let Some(reason) = pair.stopped {
+                        return Ending::Stopped(reason);
+                    }
+                    if pair.waiting == 0 {
+                        return Ending::Drained;
+                    }
+                    self.courier.start()
+                }
+            };
+        }
+    }
+}

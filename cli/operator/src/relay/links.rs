@@ -1,0 +1,189 @@
+//! The relay's session with each cluster, and the requests that it sends there.
+//!
+//! Errors are plain strings, because the relay only logs them and tries again.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_client::{CallError, CallRejection, Client, ConnectError, NotAppliedReason};
+use quorate_core::module::Trap;
+use quorate_gateway::description::{DESCRIBE_QUERY, Description};
+use quorate_gateway::reserved::STRANDED;
+use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
+use quorate_guest::__private::relay::{Outcome, Request};
+use quorate_guest::Place;
+use tokio::time::{sleep, timeout};
+
+use crate::{CliError, Cluster, Result};
+
+/// The session of a killed relay expires after this time.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+/// Replaces the wait for an entry, at a node that is too old for that query.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The links to all clusters. The keys have the library's type for a place, which couriers use.
+#[derive(Debug)]
+pub(super) struct Links(BTreeMap<Place, Link>);
+
+#[derive(Debug)]
+struct Link {
+    cluster: Cluster,
+    /// `None` after the session has ended. The next request opens a new one.
+    client: RefCell<Option<Client>>,
+}
+
+impl Links {
+    pub(super) fn new(clusters: Vec<Cluster>) -> Result<Self> {
+        let mut links = BTreeMap::new();
+        for cluster in clusters {
+            let listed = cluster.place().expect("the clusters of a relay have places");
+            let place = Place {
+                service: listed.service.clone(),
+                partition: listed.partition,
+                count: listed.count,
+            };
+            let link = Link { cluster, client: RefCell::default() };
+            // Building the client finds invalid settings, but does not connect.
+            link.client().map_err(CliError::input)?;
+            links.insert(place, link);
+        }
+        Ok(Self(links))
+    }
+
+    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+        self.0.keys()
+    }
+
+    /// Returns 0 for a service that the relay does not know.
+    pub(super) fn partition_count(&self, service: &str) -> u32 {
+        match self.places().find(|place| place.service == service) {
+            Some(place) => place.count,
+            None => 0,
+        }
+    }
+
+    pub(super) async fn close(&self) {
+        let clients: Vec<_> = self.0.values().filter_map(|link| link.client.take()).collect();
+        let _ = timeout(CLOSE_TIME_MAX, join_all(clients.iter().map(Client::close))).await;
+    }
+
+    /// Returns the pairs of a sender. A module without messages does not understand the query, and has none.
+    pub(super) async fn outbox(&self, sender: &Place) -> Result<OutboxStatus, String> {
+        match self.send(Request::query(sender, &Query::Outbox(()))).await? {
+            Outcome::Success(json) => {
+                if let Ok(status) = serde_json::from_slice(&json) {
+                    return Ok(status);
+                }
+            }
+            Outcome::Error(_) => {}
+            Outcome::Trap(why) => return Err(why),
+        }
+        // The active module has no outbox, but an earlier module may have left messages in the data.
+        if self.has_waiting_messages(sender).await? {
+            return Err(STRANDED.to_owned());
+        }
+        Ok(OutboxStatus::default())
+    }
+
+    /// Asks the node itself, and not the module. A node that is too old for this counts as having no messages.
+    async fn has_waiting_messages(&self, sender: &Place) -> Result<bool, String> {
+        let request =
+            Request { to: sender.clone(), is_query: true, payload: DESCRIBE_QUERY.to_vec() };
+        let Outcome::Success(json) = self.send(request).await? else { return Ok(false) };
+        let description = serde_json::from_slice::<Description>(&json);
+        Ok(description.is_ok_and(|description| description.waiting))
+    }
+
+    /// Returns what each cluster has recorded about its senders. Leaves out the clusters that do not tell.
+    pub(super) async fn inboxes(&self) -> BTreeMap<Place, Vec<Receipt>> {
+        let answers = join_all(self.places().map(|place| self.inbox(place))).await;
+        let mut inboxes = BTreeMap::new();
+        for (place, answer) in self.places().zip(answers) {
+            if let Some(receipts) = answer {
+                inboxes.insert(place.clone(), receipts);
+            }
+        }
+        inboxes
+    }
+
+    async fn inbox(&self, receiver: &Place) -> Option<Vec<Receipt>> {
+        match self.send(Request::query(receiver, &Query::Inbox(()))).await {
+            Ok(Outcome::Success(json)) => serde_json::from_slice(&json).ok(),
+            _ => None,
+        }
+    }
+
+    /// Waits until the cluster has applied an entry after `index`, and returns its newest index. The node ends the wait
+    /// after half a second.
+    pub(super) async fn wait_for_entry_after(&self, cluster: &Place, index: u64) -> u64 {
+        let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
+        if let Ok(client) = self.0[cluster].client()
+            && let Ok(answer) = client.query_bytes(query).await
+        {
+            return answer.applied_index.get();
+        }
+        sleep(POLL_INTERVAL).await;
+        index
+    }
+
+    /// Fails if the request gets no outcome from the module.
+    pub(super) async fn send(&self, request: Request) -> Result<Outcome, String> {
+        let Request { to, is_query, payload } = request;
+        let link = self.0.get(&to).ok_or_else(|| format!("the relay does not know {to}"))?;
+        let client = link.client()?;
+        if let Err(error) = client.connect().await {
+            // After a timeout, the client keeps trying. After any other error, it is of no further use.
+            if !matches!(error, ConnectError::TimedOut { .. }) {
+                link.client.take();
+            }
+            return Err(format!("{to} gives no answer: {error}"));
+        }
+        let result = if is_query {
+            client.query_bytes(payload).await.map(|answered| answered.answer)
+        } else {
+            client.call_bytes(payload).await.map(|applied| applied.response)
+        };
+        to_outcome(result).map_err(|why| format!("{to} gives no answer: {why}"))
+    }
+}
+
+impl Link {
+    /// Returns the client, and creates one if the last session has ended.
+    fn client(&self) -> Result<Client, String> {
+        if let Some(client) = &*self.client.borrow() {
+            return Ok(client.clone());
+        }
+        let builder = self
+            .cluster
+            .client(self.cluster.endpoints().to_vec())
+            .session_timeout(SESSION_TIMEOUT)
+            .connect_timeout(self.cluster.timeout())
+            .call_timeout(self.cluster.timeout())
+            .without_event_queue();
+        let client = builder.build().map_err(|error| error.to_string())?;
+        self.client.replace(Some(client.clone()));
+        Ok(client)
+    }
+}
+
+/// Translates the result of a call for a courier. Fails for errors that say nothing about the request itself.
+fn to_outcome(result: Result<Vec<u8>, CallError>) -> Result<Outcome, String> {
+    match result {
+        Ok(bytes) => Ok(Outcome::Success(bytes)),
+        Err(CallError::Rejected {
+            rejection: CallRejection::Application { payload, .. }, ..
+        }) => Ok(Outcome::Error(String::from_utf8_lossy(&payload).into_owned())),
+        Err(CallError::Rejected { rejection: CallRejection::Trapped { code }, .. }) => {
+            let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
+            Ok(Outcome::Trap(trap.to_owned()))
+        }
+        // As after a trap, the courier tries again with fewer messages.
+        Err(CallError::NotApplied { reason: reason @ NotAppliedReason::TooLarge { .. } }) => {
+            Ok(Outcome::Trap(reason.to_string()))
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,31 @@
+//! Lists the sessions of a cluster. The admin API returns them in pages.
+
+use quorate_admin_api::{PAGE_SESSIONS_MAX, SessionPage};
+use quorate_protocol::SessionId;
+
+use crate::{AdminClient, Cluster, Result};
+
+impl Cluster {
+    /// Returns up to `limit` sessions whose ids follow `after`, joined into one page. Its log index is that of the
+    /// first request.
+    pub async fn sessions(&self, after: Option<SessionId>, limit: usize) -> Result<SessionPage> {
+        let deadline = self.deadline();
+        let discovery = self.discover(deadline).await?;
+        let mut all =
+            SessionPage { next: after.map(|id| id.to_string()), ..SessionPage::default() };
+        loop {
+            let count = (limit - all.sessions.len()).min(PAGE_SESSIONS_MAX);
+            let get_page =
+                async |node: AdminClient| node.sessions(count, all.next.as_deref()).await;
+            let page = discovery.ask_any(deadline, get_page).await?;
+            if all.applied_index == 0 {
+                all.applied_index = page.applied_index;
+            }
+            all.sessions.extend(page.sessions);
+            all.next = page.next;
+            if all.next.is_none() || all.sessions.len() >= limit {
+                return Ok(all);
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds a time that is a number in the wrong unit. JSON has microseconds since 1970, so a module would accept
+//! seconds or milliseconds as a time in 1970, and nanoseconds as one in the far future.
+
+use std::fmt;
+use std::ops::Range;
+
+use quorate_admin_api::rfc3339;
+use quorate_schema::Schema;
+
+/// The years 1973 to 2099 in seconds. As microseconds, these seconds and milliseconds are all before March 1970.
+const USUAL_SECONDS: Range<u64> = 100_000_000..4_102_444_800;
+const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
+
+/// A unit in which other programs write times.
+#[derive(Debug, Clone, Copy)]
+struct TimeUnit {
+    name: &'static str,
+    per_second: u64,
+}
+
+const WRONG_UNITS: [TimeUnit; 3] = [
+    TimeUnit { name: "seconds", per_second: 1 },
+    TimeUnit { name: "milliseconds", per_second: 1000 },
+    TimeUnit { name: "nanoseconds", per_second: 1_000_000_000 },
+];
+
+/// A number that would be a usual time in a unit other than microseconds.
+#[derive(Debug)]
+pub struct SuspectTime {
+    field_path: String,
+    number: u64,
+    unit: TimeUnit,
+}
+
+impl SuspectTime {
+    /// Returns the first suspect time in the JSON of a command.
+    pub fn find(schema: &Schema, command: &str) -> Option<Self> {
+        let command = serde_json::from_str(command).ok()?;
+        let is_suspect = |number| likely_unit(number).is_some();
+        let (field_path, number) = schema.find_timestamp(&schema.command, &command, &is_suspect)?;
+        Some(Self { field_path, number, unit: likely_unit(number)? })
+    }
+
+    /// Returns the time that was probably meant, as RFC 3339 text.
+    pub fn meant(&self) -> String {
+        let scaled = u128::from(self.number) * u128::from(MICROSECONDS_PER_SECOND);
+        rfc3339((scaled / u128::from(self.unit.per_second)) as u64)
+    }
+}
+
+impl fmt::Display for SuspectTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { field_path, number, unit } = self;
+        let is_too_small = unit.per_second < MICROSECONDS_PER_SECOND;
+        let read = if is_too_small { rfc3339(*number) } else { "after the year 5000".to_owned() };
+        write!(
+            f,
+            "the time {number} in `{field_path}` looks like {}, but JSON has microseconds since 1970, so it \
+             would be {read}",
+            unit.name
+        )
+    }
+}
+
+fn likely_unit(number: u64) -> Option<TimeUnit> {
+    WRONG_UNITS.into_iter().find(|unit| USUAL_SECONDS.contains(&(number / unit.per_second)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_microseconds_are_a_usual_time() {
+        let meant = |number| {
+            let unit = likely_unit(number)?;
+            Some((unit.name, SuspectTime { field_path: String::new(), number, unit }.meant()))
+        };
+        let time = rfc3339(1_577_934_245_000_000);
+        assert_eq!(meant(1_577_934_245), Some(("seconds", time.clone())));
+        assert_eq!(meant(1_577_934_245_000), Some(("milliseconds", time.clone())));
+        assert_eq!(meant(1_577_934_245_000_000_000), Some(("nanoseconds", time)));
+        for number in [0, 5, 1_577_934_245_000_000, u64::MAX] {
+            assert_eq!(meant(number), None, "{number}");
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The arguments that `call`, `query` and `stream` share: a payload, and perhaps a session.
+
+use std::path::Path;
+
+use clap::Args;
+use quorate_operator::escape::one_line;
+use quorate_operator::{
+    CallKind, Cluster, Discovery, Partitions, Reply, SessionCredentials, SuspectTime, UserPayload,
+};
+use quorate_schema::Schema;
+use tokio::time::Instant;
+
+use crate::error::{CliError, Result};
+use crate::payload::{PayloadArgs, by_name};
+use crate::terminal::input::read_text;
+
+const SESSION_FILE_BYTES_MAX: u64 = 1024;
+
+#[derive(Debug, Args)]
+pub(crate) struct CallArgs {
+    #[command(flatten)]
+    pub(crate) payload: PayloadArgs,
+    /// Use an existing session, and keep it open. Other users can see an argument with `ps`, so
+    /// prefer the variable or a file
+    // Without a value parser: clap would print an invalid value, and with it the secret.
+    #[arg(long, env = "QUORATE_SESSION", hide_env_values = true, value_name = "ID:SECRET|@FILE")]
+    pub(crate) session: Option<String>,
+}
+
+/// A call as the user has written it. One that begins with a name needs the module's schema to become JSON.
+#[derive(Debug, Clone)]
+pub(crate) enum WrittenCall {
+    Payload(UserPayload),
+    ByName(Vec<String>),
+}
+
+impl WrittenCall {
+    pub(crate) fn read(args: &PayloadArgs) -> Result<Self> {
+        Ok(match args.read()? {
+            Some(payload) => Self::Payload(payload),
+            None => Self::ByName(args.arguments.clone()),
+        })
+    }
+
+    /// Returns the payload. Asks the cluster for its schema only if that is needed.
+    pub(crate) async fn into_payload(
+        self,
+        kind: CallKind,
+        discovery: &Discovery,
+        deadline: Instant,
+    ) -> Result<UserPayload> {
+        match self {
+            Self::Payload(payload) => Ok(payload),
+            Self::ByName(arguments) => {
+                let schema = discovery.active_schema(deadline).await?;
+                payload_by_name(&schema, kind, &arguments)
+            }
+        }
+    }
+
+    /// Sends the call to the leader, in a new session or in that of the option `--session`.
+    pub(crate) async fn send(
+        self,
+        kind: CallKind,
+        session: Option<&str>,
+        cluster: &Cluster,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let sending = async {
+            let credentials = read_credentials(session)?;
+            let discovery = cluster.discover(deadline).await?;
+            let payload = self.into_payload(kind, &discovery, deadline).await?;
+            Box::pin(discovery.call(kind, payload, credentials, deadline)).await
+        };
+        cluster.naming_errors(sending).await
+    }
+
+    /// Returns the cluster that the partition key of the call leads to.
+    pub(crate) async fn route<'a>(
+        &mut self,
+        kind: CallKind,
+        partitions: &'a Partitions,
+        deadline: Instant,
+    ) -> Result<&'a Cluster> {
+        if let Some(cluster) = partitions.single()? {
+            return Ok(cluster);
+        }
+        let schema = partitions.schema(deadline).await?;
+        let payload = match self {
+            Self::Payload(payload) => payload.clone(),
+            Self::ByName(arguments) => payload_by_name(&schema, kind, arguments)?,
+        };
+        let json = match &payload {
+            UserPayload::Json(json) => json.get(),
+            UserPayload::Bytes(bytes) => str::from_utf8(bytes).map_err(|_| {
+                CliError::input("cannot choose a partition: the payload is not JSON")
+                    .hint("choose one with --partition N")
+            })?,
+        };
+        let cluster = partitions.route(&schema, kind, json)?;
+        *self = Self::Payload(payload);
+        Ok(cluster)
+    }
+}
+
+/// Warns of a time that seems to have the wrong unit.
+fn payload_by_name(schema: &Schema, kind: CallKind, arguments: &[String]) -> Result<UserPayload> {
+    let json = by_name::to_json(schema, kind, arguments)?;
+    if kind == CallKind::Command
+        && let Some(time) = SuspectTime::find(schema, json.get())
+    {
+        eprintln!("warning: {}; did you mean {}?", one_line(&time.to_string()), time.meant());
+    }
+    Ok(UserPayload::Json(json))
+}
+
+/// Reads the option `--session`: `ID:SECRET`, or `@` and a file that contains it.
+pub(crate) fn read_credentials(option: Option<&str>) -> Result<Option<SessionCredentials>> {
+    let option = option.unwrap_or_default().trim();
+    if option.is_empty() {
+        return Ok(None);
+    }
+    let text = match option.strip_prefix('@') {
+        Some(path) => read_text(Path::new(path), SESSION_FILE_BYTES_MAX)?,
+        None => option.to_owned(),
+    };
+    match SessionCredentials::parse(text.trim()) {
+        Some(credentials) => Ok(Some(credentials)),
+        None => Err(CliError::input("--session, or QUORATE_SESSION, is not ID:SECRET")
+            .hint("`quorate session new` prints the right form; @FILE reads it from a file")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::SessionSecret;
+
+    use super::*;
+
+    const ID: &str = "0b1c2d3e-4f50-4162-8374-8596a7b8c9da";
+
+    fn secret() -> String {
+        "ab".repeat(32)
+    }
+
+    #[test]
+    fn credentials_are_read_from_the_option_or_a_file() {
+        let text = format!("{ID}:{}", secret());
+        let credentials = read_credentials(Some(&text)).unwrap().unwrap();
+        assert_eq!((credentials.id(), credentials.secret()), (ID.to_owned(), secret()));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text + "\n").unwrap();
+        let from_file = format!("@{}", file.path().display());
+        assert_eq!(read_credentials(Some(&from_file)).unwrap(), Some(credentials));
+        assert_eq!(read_credentials(None).unwrap(), None);
+        assert_eq!(read_credentials(Some("")).unwrap(), None);
+        let without_secret = read_credentials(Some(ID)).unwrap().unwrap();
+        assert_eq!(
+            without_secret,
+            SessionCredentials::new(ID.parse().unwrap(), SessionSecret::NONE)
+        );
+    }
+
+    #[test]
+    fn errors_do_not_contain_the_secret() {
+        for option in [
+            format!("{ID}:{}", "ab".repeat(31)),
+            format!("{ID}:{}x", "ab".repeat(31)),
+            format!("x:{}", secret()),
+            secret(),
+        ] {
+            let error = read_credentials(Some(&option)).unwrap_err();
+            assert!(!error.text(false).contains("abab"), "{error:?}");
+        }
+    }
+}

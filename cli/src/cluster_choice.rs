@@ -1,0 +1,260 @@
+//! Turns the global flags into the clusters that a command works on. docs/reference/services.md has the rules.
+
+use std::path::Path;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use quorate_operator::{Cluster, Identities, Partitions};
+use quorate_schema::Place;
+
+use crate::error::{CliError, Result};
+use crate::options::GlobalArgs;
+use crate::services::{Partition, Service, Services};
+
+/// Where the options have their values from. A flag overrides a variable, which overrides a default.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Sources {
+    endpoints: Option<ValueSource>,
+    service: Option<ValueSource>,
+    identity: Option<ValueSource>,
+}
+
+impl Sources {
+    pub(crate) fn of(matches: &ArgMatches) -> Self {
+        Self {
+            endpoints: matches.value_source("endpoints"),
+            service: matches.value_source("service"),
+            identity: matches.value_source("identity"),
+        }
+    }
+}
+
+/// One cluster in the file of services.
+#[derive(Debug)]
+pub(crate) struct ListedCluster {
+    pub(crate) place: Place,
+    pub(crate) addresses: Partition,
+    /// An error if its identity cannot be read.
+    pub(crate) cluster: Result<Cluster>,
+}
+
+impl ListedCluster {
+    /// Returns the cluster. If it is one of several partitions, an error says which one.
+    fn into_named(self) -> Result<Cluster> {
+        match self.cluster {
+            Err(error) if self.place.count > 1 => Err(error.about(&self.place.to_string())),
+            cluster => cluster,
+        }
+    }
+}
+
+impl GlobalArgs {
+    /// Returns the cluster of a command that works on exactly one.
+    pub(crate) fn cluster(&self) -> Result<Cluster> {
+        let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
+        let count = service.count();
+        if self.partition.is_none() && count > 1 {
+            let name = &service.name;
+            let text = format!("{name} has {count} partitions, and this command works on one");
+            return Err(CliError::input(text).hint(format!("add --partition N, from 1 to {count}")));
+        }
+        self.listed(&service, self.partition.unwrap_or(1), &mut Identities::default()).cluster
+    }
+
+    /// Returns all partitions of the service, unless `--partition` names one. Without a service, there is one cluster.
+    pub(crate) fn partitions(&self) -> Result<Partitions> {
+        let clusters = match self.listed_partitions()? {
+            Some(partitions) => partitions.into_iter().map(ListedCluster::into_named).collect(),
+            None => vec![Ok(self.unlisted_cluster()?)],
+        };
+        Ok(Partitions::new(clusters))
+    }
+
+    /// Like [`Self::partitions`], with the place of each. Returns `None` without a service.
+    pub(crate) fn listed_partitions(&self) -> Result<Option<Vec<ListedCluster>>> {
+        let Some(service) = self.chosen_service()? else { return Ok(None) };
+        let numbers = match self.partition {
+            Some(number) => number..=number,
+            None => 1..=service.count(),
+        };
+        let mut identities = Identities::default();
+        Ok(Some(numbers.map(|number| self.listed(&service, number, &mut identities)).collect()))
+    }
+
+    /// Returns every partition of every service in the file, whatever `--service` chooses.
+    pub(crate) fn all_clusters(&self) -> Result<Vec<ListedCluster>> {
+        self.refuse_tunnel()?;
+        let mut identities = Identities::default();
+        let mut clusters = Vec::new();
+        for service in &Services::read(self)?.services {
+            for number in 1..=service.count() {
+                clusters.push(self.listed(service, number, &mut identities));
+            }
+        }
+        Ok(clusters)
+    }
+
+    /// Returns false if only the default endpoint would lead to a cluster.
+    pub(crate) fn names_a_cluster(&self) -> bool {
+        let has_endpoints = self.sources.endpoints > Some(ValueSource::DefaultValue);
+        has_endpoints || self.service.is_some() || self.via.is_some()
+    }
+
+    /// Reads the service that `--service` names, and checks that it has the partition of `--partition`.
+    pub(crate) fn chosen_service(&self) -> Result<Option<Service>> {
+        let is_overridden = self.sources.service < self.sources.endpoints;
+        let name = match &self.service {
+            Some(name) if !is_overridden => name,
+            _ if self.partition.is_some() => {
+                return Err(CliError::input("--partition needs --service, and no --endpoints"));
+            }
+            _ => return Ok(None),
+        };
+        if self.sources.service == self.sources.endpoints {
+            return Err(CliError::input("both a service and endpoints are chosen").hint(
+                "give only one of --service and --endpoints; without a flag, set only one of\n\
+                 QUORATE_SERVICE and QUORATE_ENDPOINTS",
+            ));
+        }
+        let service = Services::read(self)?.get(name)?.clone();
+        let count = service.count();
+        if self.partition.is_some_and(|number| number > count) {
+            return Err(CliError::input(format!(
+                "--partition must be from 1 to {count} for {name}"
+            )));
+        }
+        self.refuse_tunnel()?;
+        Ok(Some(service))
+    }
+
+    /// Returns the cluster of `--endpoints` or `--via`.
+    fn unlisted_cluster(&self) -> Result<Cluster> {
+        let endpoints = self.endpoints.iter().map(ToString::to_string).collect();
+        let identity = Identities::default().read(self.identity.as_deref())?;
+        let via = self.via.as_ref().map(ToString::to_string);
+        Ok(Cluster::new(endpoints, self.timeout).with_identity(identity).with_tunnel(via))
+    }
+
+    /// Returns the partition of `service` that has this number, from 1.
+    fn listed(&self, service: &Service, number: u32, identities: &mut Identities) -> ListedCluster {
+        let place = service.place(number);
+        let addresses = service.partitions[number as usize - 1].clone();
+        let cluster = identities.read(self.identity_for(&addresses)).map(|identity| {
+            Cluster::new(addresses.endpoint_list(), self.timeout)
+                .with_identity(identity)
+                .with_place(place.clone())
+        });
+        ListedCluster { place, addresses, cluster }
+    }
+
+    /// The flag overrides the identity in the file, and the variable serves the clusters that have none there.
+    fn identity_for<'a>(&'a self, partition: &'a Partition) -> Option<&'a Path> {
+        let is_flag = self.sources.identity == Some(ValueSource::CommandLine);
+        match &partition.identity {
+            Some(listed) if !is_flag => Some(listed),
+            _ => self.identity.as_deref(),
+        }
+    }
+
+    /// Refuses `--via`, whose single cluster would answer instead of all others.
+    fn refuse_tunnel(&self) -> Result<()> {
+        if self.via.is_none() {
+            return Ok(());
+        }
+        Err(CliError::input(
+            "--via leads to one cluster, and cannot be used with a file of services",
+        )
+        .hint("leave out --via, or --service and QUORATE_SERVICE"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::command_line::Cli;
+    use crate::services::FILE_NAME;
+
+    const FILE: &str = r#"
+        [services.billing]
+        endpoints = ["tcp://a:1", "tcp://b:1"]
+        http = ["https://example.org/billing"]
+
+        [services.shop]
+        partitions = [{ endpoints = ["tcp://a:4"] }, { endpoints = ["tcp://a:5"] }]
+
+        [services.bank]
+        identity = "keys/bank"
+        partitions = [{ endpoints = ["tcp://a:2"] }, { endpoints = ["tcp://a:3"], identity = "/other" }]
+    "#;
+
+    fn directory_with_file() -> TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(FILE_NAME), FILE).unwrap();
+        directory
+    }
+
+    fn options(directory: &TempDir, flags: &str) -> GlobalArgs {
+        let file = directory.path().join(FILE_NAME);
+        let line = ["quorate", "--services", file.to_str().unwrap(), "cluster", "status"];
+        Cli::parse_line(line.into_iter().chain(flags.split_whitespace())).unwrap().options
+    }
+
+    #[test]
+    fn service_and_partition_choose_a_cluster() {
+        let directory = directory_with_file();
+        let billing = options(&directory, "--service billing").cluster().unwrap();
+        assert_eq!(billing.endpoints(), ["tcp://a:1", "tcp://b:1"]);
+        assert_eq!(billing.place().unwrap().to_string(), "billing");
+
+        let second = options(&directory, "--service shop --partition 2");
+        assert_eq!(second.cluster().unwrap().endpoints(), ["tcp://a:5"]);
+        assert_eq!(second.cluster().unwrap().place().unwrap().to_string(), "shop 2 of 2");
+        assert_eq!(second.partitions().unwrap().count(), 1);
+        assert_eq!(options(&directory, "--service shop").partitions().unwrap().count(), 2);
+    }
+
+    #[test]
+    fn each_partition_has_its_identity_unless_the_flag_names_one() {
+        let directory = directory_with_file();
+        let identities = |flags| -> Vec<PathBuf> {
+            let options = options(&directory, flags);
+            let partitions = options.chosen_service().unwrap().unwrap().partitions;
+            partitions
+                .iter()
+                .map(|partition| options.identity_for(partition).unwrap().into())
+                .collect()
+        };
+        let listed = [directory.path().join("keys/bank"), "/other".into()];
+        assert_eq!(identities("--service bank"), listed);
+        assert_eq!(identities("--service bank --identity mine"), [Path::new("mine"); 2]);
+
+        // The identities of the bank do not exist, which concerns no other service.
+        let all = options(&directory, "--service bank").all_clusters().unwrap();
+        assert!(all[0].cluster.is_err());
+        let bank = options(&directory, "--service bank").partitions().unwrap();
+        assert!(bank.all().unwrap_err().message().starts_with("bank 1 of 2: "));
+        assert_eq!(all[2].place.service, "billing");
+        assert!(all[2].cluster.as_ref().unwrap().identity().is_none());
+    }
+
+    #[test]
+    fn unclear_choice_gives_no_cluster() {
+        let directory = directory_with_file();
+        for (flags, expected) in [
+            ("--service bank", "bank has 2 partitions"),
+            ("--service bank --partition 3", "from 1 to 2"),
+            ("--service billing --partition 2", "from 1 to 1"),
+            ("--service nobody", "has no service \"nobody\""),
+            ("--partition 1", "needs --service"),
+            ("--service billing --endpoints tcp://c:1", "both a service and endpoints"),
+            ("--service billing --via a:1", "cannot be used with a file of services"),
+        ] {
+            let message = options(&directory, flags).cluster().unwrap_err().message();
+            assert!(message.contains(expected), "{flags}: {message}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! `quorate access add`: generates the identity of a new client or operator, and admits it.
+//!
+//! The secret key is on disk before the cluster hears of it, and stays there whatever happens next. So the command can
+//! be repeated: it then finds the key in the directory, and perhaps in the list of clients too.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use quorate_admin_api::{AccessInfo, AccessRequest};
+use quorate_core::access::Rights;
+use quorate_operator::access::{has_revoked_key, keys_of, refused};
+
+use super::new_identity::{NewIdentity, describe_admission};
+use crate::commands::identity::parse_name;
+use crate::error::Result;
+use crate::keys::client_folder::ClientFolder;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(super) const HELP: &str = "\
+The secret key stays in the directory, and only its public half is sent. If the command fails or is
+interrupted, run it again: it uses the key that the directory has.
+
+Examples:
+  quorate access add billing --out billing
+  quorate access add reports --query-only --out reports
+  quorate access add alice --viewer --ca prod";
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("certified").args(["operator", "viewer", "backup"]).requires("ca"))]
+pub(crate) struct AddArgs {
+    /// Name of the client or operator
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Directory to create for the identity; with --ca, the default is NAME in that directory
+    #[arg(long, value_name = "DIR", required_unless_present = "ca")]
+    out: Option<PathBuf>,
+    /// A client that may not send commands
+    #[arg(long, conflicts_with = "certified")]
+    query_only: bool,
+    /// An operator who may change the cluster
+    #[arg(long)]
+    operator: bool,
+    /// An operator who may only look, and send queries
+    #[arg(long)]
+    viewer: bool,
+    /// An operator who may only run `quorate backup run`
+    #[arg(long)]
+    backup: bool,
+    /// Directory from `quorate identity new`, to sign the certificate of an operator
+    #[arg(long, value_name = "DIR", requires = "certified")]
+    ca: Option<PathBuf>,
+    /// Allow a revoked name. The module takes the new client for the former one
+    #[arg(long)]
+    reuse_name: bool,
+}
+
+impl AddArgs {
+    fn rights(&self) -> Rights {
+        match self {
+            Self { operator: true, .. } => Rights::Operator,
+            Self { viewer: true, .. } => Rights::Viewer,
+            Self { backup: true, .. } => Rights::Backup,
+            Self { query_only: true, .. } => Rights::QueryOnly,
+            _ => Rights::Client,
+        }
+    }
+
+    /// Returns the directory of the new identity. The parser requires `--out` or `--ca`.
+    fn directory(&self) -> PathBuf {
+        match &self.out {
+            Some(out) => out.clone(),
+            None => self.ca.clone().unwrap_or_default().join(&self.name),
+        }
+    }
+}
+
+pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
+    let path = args.directory();
+    let directory = ClientFolder::new(&cluster, &path, &args.name, args.ca.as_deref())?;
+    let plan = async |list: &AccessInfo| plan_addition(args, &directory, list);
+    let confirmed = cluster.change_access(&describe_admission(&args.name, &path), plan).await?;
+    let identity = NewIdentity::new(directory.find_or_create(args.rights())?, &path, confirmed);
+    print_result(&identity, NewIdentity::text, options)
+}
+
+/// Returns the change that `list` needs. Generates the identity only if the name is free.
+fn plan_addition(
+    args: &AddArgs,
+    directory: &ClientFolder,
+    list: &AccessInfo,
+) -> Result<AccessRequest> {
+    let name = args.name.as_str();
+    let admitted = keys_of(list, name);
+    if let Some(own_key) = directory.existing_key(args.rights())?
+        && admitted.iter().any(|key| key.public_key == own_key)
+    {
+        // An earlier attempt has succeeded.
+        return Ok(AccessRequest::default());
+    }
+    if !admitted.is_empty() {
+        return Err(refused(format!("the cluster admits {name} already"))
+            .hint("choose another name, or give it a new key with `quorate access rotate`"));
+    }
+    if has_revoked_key(list, name) && !args.reuse_name {
+        let text = format!(
+            "{name} was revoked; a new client with this name would get its sessions and its \
+             rights in the module"
+        );
+        return Err(refused(text).hint("choose another name, or add --reuse-name"));
+    }
+    Ok(AccessRequest {
+        add: vec![directory.find_or_create(args.rights())?],
+        reuse_name: args.reuse_name,
+        ..AccessRequest::default()
+    })
+}

@@ -1,0 +1,156 @@
+//! `quorate access rotate`: gives a client or an operator a second key, with the same name and rights.
+//!
+//! Like `access add`, the command writes the secret key to disk before the cluster hears of it, so it can be repeated.
+//!
+//! The old key may come from the file `clients` instead of the replicated list. A line of that file says what a key may
+//! send, but not whether its owner is also an operator, who needs a certificate. The user must then say so.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_admin_api::{AccessInfo, AccessRequest, KeyInfo, NewKey};
+use quorate_core::access::Rights;
+use quorate_node::access::KEYS_PER_NAME_MAX;
+use quorate_operator::access::{keys_of, refused, unknown_name};
+
+use super::new_identity::{NewIdentity, describe_admission};
+use crate::error::{CliError, Result};
+use crate::keys::client_folder::ClientFolder;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(super) const HELP: &str = "\
+Both keys work, until `quorate access revoke NAME --old-key`. If the command fails or is interrupted,
+run it again: it uses the key that the directory has.
+
+Examples:
+  quorate access rotate billing --out billing-2
+  quorate access rotate alice --ca prod --out prod/alice-2";
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateArgs {
+    /// Name of the client or operator
+    name: String,
+    /// Directory to create for the new identity
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// Directory from `quorate identity new`, if the name belongs to an operator
+    #[arg(long, value_name = "DIR")]
+    ca: Option<PathBuf>,
+    /// Confirm that a name in the file `clients` belongs to an operator or viewer
+    #[arg(long, requires = "ca")]
+    is_operator: bool,
+}
+
+pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
+    let cluster = options.cluster()?;
+    let name = args.name.as_str();
+    let directory = ClientFolder::new(&cluster, &args.out, name, args.ca.as_deref())?;
+
+    // The plan runs at least once, and sets both from the old key.
+    let mut rights = Rights::Client;
+    let mut was_role_unknown = false;
+    let plan = async |list: &AccessInfo| {
+        let keys = keys_of(list, name);
+        let newest = keys.last().ok_or_else(|| unknown_name(name))?;
+        rights = rights_of_successor(newest, args)?;
+        was_role_unknown |= is_role_unknown(newest);
+        plan_rotation(args, &directory, &keys, rights)
+    };
+    let confirmed = cluster.change_access(&describe_admission(name, &args.out), plan).await?;
+
+    let mut advice =
+        format!("when nobody uses the old key: quorate access revoke {name} --old-key");
+    if was_role_unknown && args.ca.is_none() {
+        advice += &format!(
+            "\nThe new identity is that of a client. If {name} is an operator, revoke the name instead, and \
+             add it again with --ca and --reuse-name."
+        );
+    }
+    let identity = NewIdentity::new(directory.find_or_create(rights)?, &args.out, confirmed);
+    print_result(&identity, |identity| format!("{}\n{advice}", identity.text()), options)
+}
+
+/// Returns the change for a name that has these `keys`. Generates the identity only if the change is possible.
+fn plan_rotation(
+    args: &RotateArgs,
+    directory: &ClientFolder,
+    keys: &[&KeyInfo],
+    rights: Rights,
+) -> Result<AccessRequest> {
+    let name = args.name.as_str();
+    if let Some(own_key) = directory.existing_key(rights)? {
+        if let [_, newer] = keys
+            && newer.public_key == own_key
+        {
+            // An earlier attempt has succeeded.
+            return Ok(AccessRequest::default());
+        }
+        if keys.iter().any(|key| key.public_key == own_key) {
+            let text = format!("{} has the present key of {name}", args.out.display());
+            return Err(refused(text).hint("name a new directory with --out"));
+        }
+    }
+    if keys.len() >= KEYS_PER_NAME_MAX {
+        return Err(refused(format!("{name} has two keys already"))
+            .hint(format!("first run `quorate access revoke {name} --old-key`")));
+    }
+
+    let mut add = Vec::new();
+    // Once the list has this name, it overrides the file. So the list must also get the old key from the file.
+    for key in keys.iter().filter(|key| key.from == KeyInfo::FROM_FILE) {
+        add.push(NewKey {
+            name: key.name.clone(),
+            public_key: key.public_key.clone(),
+            rights: key.rights.clone(),
+        });
+    }
+    add.push(directory.find_or_create(rights)?);
+    Ok(AccessRequest { add, ..AccessRequest::default() })
+}
+
+/// Returns true for a line of the file `clients` that fits both a client and an operator.
+fn is_role_unknown(key: &KeyInfo) -> bool {
+    matches!(Rights::from_name(&key.rights), Some(Rights::FileCommandQuery | Rights::FileQuery))
+}
+
+/// Returns the rights of the key that follows `old`. With `--ca`, the new identity is that of an operator.
+fn rights_of_successor(old: &KeyInfo, args: &RotateArgs) -> Result<Rights> {
+    let name = &old.name;
+    let Some(old_rights) = Rights::from_name(&old.rights) else {
+        return Err(refused(format!("this release does not know the rights of {name}")));
+    };
+    if args.ca.is_none() {
+        return as_client(old_rights).ok_or_else(|| {
+            CliError::input(format!("{name} is an operator, and needs a new certificate"))
+                .hint("add --ca with the directory from `quorate identity new`")
+        });
+    }
+    if is_role_unknown(old) && !args.is_operator {
+        let text = format!("the file `clients` does not say whether {name} is an operator");
+        return Err(CliError::input(text)
+            .hint("for an operator, add --is-operator; for a client, leave out --ca"));
+    }
+    as_operator(old_rights)
+        .ok_or_else(|| CliError::input(format!("{name} is not an operator")).hint("leave out --ca"))
+}
+
+/// Returns the rights of a client that had `rights`. `None` if only an operator can have them.
+fn as_client(rights: Rights) -> Option<Rights> {
+    match rights {
+        Rights::Client | Rights::FileCommandQuery => Some(Rights::Client),
+        Rights::QueryOnly | Rights::FileQuery => Some(Rights::QueryOnly),
+        Rights::FileCommand => Some(Rights::FileCommand),
+        Rights::Operator | Rights::Viewer | Rights::Backup | Rights::FileBackup => None,
+    }
+}
+
+/// Returns the rights of an operator who had `rights`. `None` if only a client can have them.
+fn as_operator(rights: Rights) -> Option<Rights> {
+    match rights {
+        Rights::Operator | Rights::FileCommandQuery => Some(Rights::Operator),
+        Rights::Viewer | Rights::FileQuery => Some(Rights::Viewer),
+        Rights::Backup | Rights::FileBackup => Some(Rights::Backup),
+        Rights::Client | Rights::QueryOnly | Rights::FileCommand => None,
+    }
+}

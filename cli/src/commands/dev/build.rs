@@ -1,0 +1,14 @@
+//! The result of building a watched project, in any language.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+pub(super) struct Build {
+    /// The module, with its schema if it has one.
+    pub(super) code: Bytes,
+    /// The files of the generated clients that the project asks for.
+    pub(super) clients: Vec<PathBuf>,
+    /// The main file of the project's worker.
+    pub(super) worker: Option<PathBuf>,
+}

@@ -1,0 +1,136 @@
+//! Deploys one build of `quorate dev --watch` to all partitions of its service.
+//!
+//! `quorate_operator::deployment` has the steps and the loop over the partitions. This file chooses the mode for each
+//! cluster, and copes with nodes that the user has stopped.
+
+use bytes::Bytes;
+use quorate_admin_api::Mode;
+use quorate_operator::deployment::{
+    ActivationSettings, DeployedModule, Deployment, PartialDeployment, PartitionTarget,
+    check_partition_keys, deploy_in_turn, has_only_default_module,
+};
+use quorate_schema::{Place, Schema};
+
+use super::target::Target;
+use crate::error::{Result, Slug};
+use crate::options::GlobalArgs;
+use crate::terminal::dialog::TerminalDialog;
+
+/// A custom section of WebAssembly without content. Appending it changes nothing but the hash of a module.
+const EMPTY_SECTION: &[u8] = b"\0\x06\x05empty";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataPolicy {
+    Keep,
+    Delete,
+}
+
+pub(super) struct ServiceDeployment<'a> {
+    /// The partitions, in their order.
+    pub(super) targets: &'a [Target<'a>],
+    pub(super) code: &'a Bytes,
+    pub(super) schema: Option<&'a Schema>,
+    /// True until this command has deployed a build of the service.
+    pub(super) is_first: bool,
+    /// Begins each line of output about the service.
+    pub(super) prefix: &'a str,
+    pub(super) options: &'a GlobalArgs,
+}
+
+impl ServiceDeployment<'_> {
+    /// Deploys to one partition after the other. Returns the result of the last one.
+    pub(super) async fn run(&self, policy: DataPolicy) -> Result<DeployedModule> {
+        let code = self.code_for(policy);
+        let mut partitions = Vec::new();
+        for target in self.targets {
+            partitions.push(PartitionTarget {
+                cluster: &target.cluster,
+                place: self.place_to_store(target),
+            });
+        }
+        let deploy = async |index: usize| {
+            let target = &self.targets[index];
+            target.running.wait_for_any().await;
+            match policy {
+                DataPolicy::Keep => self.deploy_over_data(target, &code).await,
+                DataPolicy::Delete => self.deploy_as(Mode::Reinstall, target, &code).await,
+            }
+        };
+        match deploy_in_turn(&partitions, deploy, |_, _| {}).await {
+            Ok(mut results) => Ok(results.pop().expect("a service has a partition")),
+            Err(PartialDeployment { done, error }) => {
+                if done > 0 {
+                    let prefix = self.prefix;
+                    eprintln!("{prefix}only the first {done} partitions have the new module");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) fn has_messages(&self) -> bool {
+        self.schema.is_some_and(Schema::has_messages)
+    }
+
+    fn is_partitioned(&self) -> bool {
+        self.targets.len() > 1
+    }
+
+    /// Only a partition, and a module with messages, need to know their place.
+    fn place_to_store<'t>(&self, target: &'t Target<'_>) -> Option<&'t Place> {
+        if self.is_partitioned() || self.has_messages() { Some(&target.plan.place) } else { None }
+    }
+
+    /// Data is deleted only after an attempt to keep it has failed. By then, the first partitions may already run
+    /// the module, and a cluster does not reinstall its active module. So the module gets a different hash.
+    fn code_for(&self, policy: DataPolicy) -> Bytes {
+        if policy == DataPolicy::Delete && self.is_partitioned() {
+            Bytes::from([&self.code[..], EMPTY_SECTION].concat())
+        } else {
+            self.code.clone()
+        }
+    }
+
+    async fn deploy_over_data(&self, target: &Target<'_>, code: &Bytes) -> Result<DeployedModule> {
+        // The project may have the same name as the built-in module of a new cluster, but is not a later version of
+        // it. So it is installed and not upgraded, unless the built-in module has data.
+        let may_be_new = self.is_first && target.plan.args.module.is_none();
+        if may_be_new && has_only_default_module(&target.cluster).await? {
+            match self.deploy_as(Mode::Install, target, code).await {
+                Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
+                installed => return installed,
+            }
+        }
+        if self.is_partitioned()
+            && let Some(schema) = self.schema
+        {
+            check_partition_keys(&target.cluster, schema).await?;
+        }
+        self.deploy_as(Mode::Auto, target, code).await
+    }
+
+    /// Deploys to one cluster. Begins again whenever a node stops or starts, to wait for the right nodes.
+    async fn deploy_as(
+        &self,
+        mode: Mode,
+        target: &Target<'_>,
+        code: &Bytes,
+    ) -> Result<DeployedModule> {
+        let place = self.place_to_store(target);
+        loop {
+            let running_count = target.running.count();
+            let has_stopped_nodes = running_count < usize::from(target.plan.args.nodes);
+            let settings = ActivationSettings {
+                force: has_stopped_nodes,
+                ..ActivationSettings::for_development()
+            };
+            let dialog = TerminalDialog::new(self.options);
+            let deployment = Deployment { code, mode, settings: &settings, dialog: &dialog };
+            let deploy = Box::pin(deployment.replace_active(&target.cluster, place));
+            tokio::select! {
+                deployed = deploy => return deployed,
+                () = target.running.wait_until_count_differs(running_count) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The nodes of one cluster, which run as tasks of this process.
+//!
+//! The user can stop and start single nodes (`orders.rs`). Other tasks follow these changes through [`RunningNodes`].
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::state::Fault;
+use quorate_engine::CompilerProcess;
+use quorate_node::Node;
+use quorate_storage::file_disk::FileDisk;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::history;
+use super::node_config::node_config;
+use super::plan::{ClusterPlan, node_directory};
+use super::running::{NodeAddresses, RunningNodes};
+use crate::error::{CliError, Result};
+use crate::local_node::errors::{node_error, start_error};
+use crate::local_node::runtime::driver;
+
+/// Time for an election, and for the last tasks of a stopped node to release its data directory.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct LocalCluster<'a> {
+    pub(super) plan: &'a ClusterPlan,
+    compiler: CompilerProcess,
+    /// In the order of their starts.
+    nodes: Vec<StartedNode>,
+    /// The list that other tasks see. [`Self::publish_nodes`] updates it.
+    published: watch::Sender<Vec<NodeAddresses>>,
+}
+
+struct StartedNode {
+    id: u16,
+    node: Node,
+}
+
+impl<'a> LocalCluster<'a> {
+    /// Returns a cluster in which no node runs yet.
+    pub(super) fn new(plan: &'a ClusterPlan, compiler: CompilerProcess) -> Self {
+        Self { plan, compiler, nodes: Vec::new(), published: watch::Sender::default() }
+    }
+
+    pub(super) fn running(&self) -> RunningNodes {
+        RunningNodes::new(self.published.subscribe())
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().map(|started| &started.node)
+    }
+
+    /// Starts all nodes. Call [`Self::publish_nodes`] once they are ready.
+    pub(super) async fn start_all(&mut self) -> Result<()> {
+        for id in 1..=self.plan.args.nodes {
+            self.start(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the other tasks which nodes are running.
+    pub(super) fn publish_nodes(&self) {
+        let mut addresses = Vec::new();
+        for StartedNode { id, node } in &self.nodes {
+            if let Some(http) = node.http_address() {
+                addresses.push(NodeAddresses { id: *id, http, admin: node.admin_address() });
+            }
+        }
+        self.published.send_replace(addresses);
+    }
+
+    pub(super) async fn stop_node(&mut self, id: u16) -> Result<()> {
+        let Some(position) = self.nodes.iter().position(|started| started.id == id) else {
+            return Err(CliError::input(format!("node {id} is already stopped")));
+        };
+        let started = self.nodes.remove(position);
+        self.publish_nodes();
+        self.stop(started).await
+    }
+
+    /// Starts a node that was stopped.
+    pub(super) async fn restart_node(&mut self, id: u16) -> Result<()> {
+        if self.nodes.iter().any(|started| started.id == id) {
+            return Err(CliError::input(format!("node {id} is already running")));
+        }
+        // If the directory is still locked after the wait, the start fails with that reason.
+        let deadline = Instant::now() + WAIT_MAX;
+        while self.is_directory_locked(id) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.start(id).await?;
+        self.publish_nodes();
+        Ok(())
+    }
+
+    /// Waits for a leader, and returns its id. The error says why there is none.
+    pub(super) async fn wait_for_leader(&self) -> Result<u16, String> {
+        let running = self.nodes.len();
+        let all = usize::from(self.plan.args.nodes);
+        if running <= all / 2 {
+            return Err(format!(
+                "no node leads, because there is no majority: {running} of {all} nodes are running"
+            ));
+        }
+        // Until a node has noticed the majority, it refuses requests.
+        let _ = timeout(WAIT_MAX, join_all(self.nodes().map(Node::ready))).await;
+        let deadline = Instant::now() + WAIT_MAX;
+        loop {
+            if let Some(leader) = self.nodes.iter().find(|started| started.node.is_serving()) {
+                return Ok(leader.id);
+            }
+            if Instant::now() >= deadline {
+                return Err("no node leads yet".to_owned());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Stops all nodes. Returns the error of the first one that has failed.
+    pub(super) async fn shut_down(mut self) -> Result<()> {
+        let nodes = std::mem::take(&mut self.nodes);
+        let results = join_all(nodes.into_iter().map(|started| self.stop(started))).await;
+        results.into_iter().collect()
+    }
+
+    async fn start(&mut self, id: u16) -> Result<()> {
+        let archive = history::directory(&self.plan.data)?;
+        let config = node_config(self.plan, id);
+        let started = Node::start(config, driver()?, Some(self.compiler.clone())).await;
+        let node = started.map_err(|error| start_error(&error, self.kept_data(id).as_deref()))?;
+        node.announce_archive(archive.display().to_string());
+        self.nodes.push(StartedNode { id, node });
+        Ok(())
+    }
+
+    /// Fails with the fault of the node, if it has had one.
+    async fn stop(&self, StartedNode { id, node }: StartedNode) -> Result<()> {
+        node.shutdown().await.map_err(|fault| {
+            let message = format!("{}node {id}: {fault}", self.plan.prefix);
+            node_error(&Fault { message, ..fault }, self.kept_data(id).as_deref())
+        })
+    }
+
+    /// Returns the data directory of a node for the hints of errors, or `None` if it is temporary.
+    fn kept_data(&self, id: u16) -> Option<PathBuf> {
+        let is_kept = self.plan.args.data_dir.is_some();
+        if is_kept { Some(node_directory(&self.plan.data, id)) } else { None }
+    }
+
+    fn is_directory_locked(&self, id: u16) -> bool {
+        let opened = FileDisk::open(node_directory(&self.plan.data, id));
+        opened.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    }
+}

@@ -1,0 +1,151 @@
+//! Executes the orders that the user types while `quorate dev` runs. An order stops or starts one node.
+//!
+//! With a single cluster, an order names a node: `stop 1`, `stop leader`, `start 1`. With services, it names a cluster,
+//! and optionally a node other than 1: `stop billing`, `stop bank/2`, `start bank/2 3`.
+
+use futures::future::{join_all, select_all};
+use quorate_node::Node;
+use quorate_operator::escape::one_line;
+use quorate_schema::Place;
+
+use super::input::Input;
+use super::local_cluster::LocalCluster;
+use crate::error::{CliError, Result, report};
+use crate::options::GlobalArgs;
+use crate::terminal::output::print;
+use crate::terminal::signals::Signals;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Stop,
+    Start,
+}
+
+struct Order<'a> {
+    verb: Verb,
+    /// The index of the cluster.
+    cluster: usize,
+    /// The id of a node as the user has typed it, or `leader`.
+    node: &'a str,
+}
+
+/// Waits until the clusters are ready, and then executes orders. Returns when a signal arrives or a node fails.
+///
+/// Neither of the two interrupts an order, so no node is left half started or half stopped.
+pub(super) async fn execute_until_end(
+    clusters: &mut [LocalCluster<'_>],
+    input: &Input,
+    signals: &mut Signals,
+    options: &GlobalArgs,
+) -> Result<()> {
+    let become_ready = async {
+        join_all(clusters.iter().flat_map(LocalCluster::nodes).map(Node::ready)).await;
+        clusters.iter().for_each(LocalCluster::publish_nodes);
+        input.wait_until_ready().await;
+    };
+    if unless_ended(clusters, signals, become_ready).await.is_none() {
+        return Ok(());
+    }
+    while let Some(line) = unless_ended(clusters, signals, input.next_order()).await {
+        let Some(order) = parse_order(&line, clusters) else {
+            let text = format!("`{}` is not an order", one_line(line.trim()));
+            report(&CliError::input(text).hint(format!("type {}", input.examples())), options);
+            continue;
+        };
+        let done = match Box::pin(execute(&order, &mut clusters[order.cluster])).await {
+            Ok(done) => done,
+            Err(error) => {
+                report(&error, options);
+                continue;
+            }
+        };
+        let cluster = &clusters[order.cluster];
+        let leadership = match unless_ended(clusters, signals, cluster.wait_for_leader()).await {
+            Some(Ok(leader)) => format!("node {leader} leads"),
+            Some(Err(why_none)) => why_none,
+            None => break,
+        };
+        print(&format!("{}{done}; {leadership}", cluster.plan.prefix))?;
+    }
+    Ok(())
+}
+
+fn parse_order<'a>(line: &'a str, clusters: &[LocalCluster<'_>]) -> Option<Order<'a>> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let verb = match *words.first()? {
+        "stop" => Verb::Stop,
+        "start" => Verb::Start,
+        _ => return None,
+    };
+    let find = |name: &str| clusters.iter().position(|cluster| has_name(&cluster.plan.place, name));
+    let runs_services = clusters[0].plan.args.runs_services();
+    match words[1..] {
+        [node] if !runs_services => Some(Order { verb, cluster: 0, node }),
+        [name] => Some(Order { verb, cluster: find(name)?, node: "1" }),
+        [name, node] => Some(Order { verb, cluster: find(name)?, node }),
+        _ => None,
+    }
+}
+
+/// A cluster is named `SERVICE/PARTITION`. If its service has no other partition, `SERVICE` is enough.
+fn has_name(place: &Place, name: &str) -> bool {
+    let full_name = format!("{}/{}", place.service, place.partition);
+    name == full_name || (place.count == 1 && name == place.service)
+}
+
+/// Returns a phrase that says what was done.
+async fn execute(order: &Order<'_>, cluster: &mut LocalCluster<'_>) -> Result<String> {
+    let id = if order.verb == Verb::Stop && order.node == "leader" {
+        cluster.wait_for_leader().await.map_err(CliError::input)?
+    } else {
+        parse_id(order.node, cluster.plan.args.nodes)?
+    };
+    match order.verb {
+        Verb::Stop => {
+            cluster.stop_node(id).await?;
+            if id == 1 && !cluster.plan.args.runs_services() {
+                suggest_other_endpoint(cluster);
+            }
+            Ok(format!("stopped node {id}"))
+        }
+        Verb::Start => {
+            cluster.restart_node(id).await?;
+            Ok(format!("started node {id}"))
+        }
+    }
+}
+
+fn parse_id(text: &str, last_id: u16) -> Result<u16> {
+    match text.parse::<u16>() {
+        Ok(id) if (1..=last_id).contains(&id) => Ok(id),
+        _ => {
+            let text = one_line(text);
+            Err(CliError::input(format!("there is no node `{text}`: the ids are 1 to {last_id}")))
+        }
+    }
+}
+
+/// The default of `--endpoints` leads only to node 1.
+fn suggest_other_endpoint(cluster: &LocalCluster<'_>) {
+    if let Some(other) = cluster.nodes().next() {
+        let address = other.client_address();
+        eprintln!("without node 1, other commands need --endpoints tcp://{address}");
+    }
+}
+
+/// Runs `work`. Returns `None` if a signal arrives first, or if a node fails.
+async fn unless_ended<T>(
+    clusters: &[LocalCluster<'_>],
+    signals: &mut Signals,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let nodes: Vec<&Node> = clusters.iter().flat_map(LocalCluster::nodes).collect();
+    // `select_all` panics without futures, so it is created only if the branch below is enabled.
+    let any_failure = async { select_all(nodes.iter().map(|node| node.failed())).await };
+    tokio::select! {
+        biased;
+        _ = signals.next() => None,
+        _ = any_failure, if !nodes.is_empty() => None,
+        result = work => Some(result),
+    }
+}

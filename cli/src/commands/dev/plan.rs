@@ -1,0 +1,82 @@
+//! The description of the clusters that `quorate dev` will run. `layout.rs` creates it, before any node starts.
+
+use std::path::{Path, PathBuf};
+
+use quorate_node::config::Endpoint;
+use quorate_schema::Place;
+
+use super::args::DevArgs;
+use super::ports::Ports;
+use crate::module_crate::CrateArgs;
+use crate::services::{Partition, Service};
+
+/// The clusters that run one module.
+pub(super) struct ServicePlan {
+    /// Never empty. Partition 1 comes first.
+    pub(super) partitions: Vec<ClusterPlan>,
+}
+
+impl ServicePlan {
+    /// Returns the entry of this service in a file of services.
+    pub(super) fn listing(&self) -> Service {
+        Service {
+            name: self.partitions[0].place.service.clone(),
+            partitions: self.partitions.iter().map(ClusterPlan::addresses).collect(),
+        }
+    }
+}
+
+pub(super) struct ClusterPlan {
+    /// The flags of the command, which are the same for all clusters.
+    pub(super) args: DevArgs,
+    /// A cluster that runs alone has a place too, in case its module sends messages to itself.
+    pub(super) place: Place,
+    pub(super) ports: Ports,
+    /// The directory with the sources of the module.
+    pub(super) project: PathBuf,
+    /// The directory with the data of all nodes of this cluster.
+    pub(super) data: PathBuf,
+    /// Begins each line of output about this cluster, as in `bank 2 of 4: `. Empty unless the command runs services.
+    pub(super) prefix: String,
+}
+
+impl ClusterPlan {
+    /// Plans the cluster of a command without directories and without `--partitions`.
+    pub(super) fn alone(args: &DevArgs, service: String, data: &Path) -> Self {
+        Self {
+            args: args.clone(),
+            place: Place { service, partition: 1, count: 1 },
+            ports: Ports::of_only_cluster(args),
+            project: PathBuf::from("."),
+            data: data.to_owned(),
+            prefix: String::new(),
+        }
+    }
+
+    /// Returns the client endpoints and the HTTP address.
+    pub(super) fn addresses(&self) -> Partition {
+        let endpoints = (1..=self.args.nodes).map(|id| Endpoint::from(self.ports.client(id)));
+        Partition { endpoints: endpoints.collect(), http: vec![self.http_url()], identity: None }
+    }
+
+    pub(super) fn http_url(&self) -> String {
+        format!("http://{}", self.ports.shared_http())
+    }
+
+    /// Returns the project to build, or `None` without `--watch`.
+    pub(super) fn watched_module(&self) -> Option<CrateArgs> {
+        if !self.args.watch {
+            return None;
+        }
+        Some(CrateArgs {
+            dir: self.project.clone(),
+            package: self.args.package.clone(),
+            offline: self.args.offline,
+        })
+    }
+}
+
+/// Returns the data directory of a node. `data` is that of its cluster.
+pub(super) fn node_directory(data: &Path, id: u16) -> PathBuf {
+    data.join(format!("node-{id}"))
+}

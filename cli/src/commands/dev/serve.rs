@@ -1,0 +1,228 @@
+//! Starts the planned clusters, runs the tasks of `quorate dev` beside them, and stops everything at the end.
+//!
+//! The tasks are futures in one `select!`, so the first that ends also ends the others:
+//!
+//! - the user's orders, which end with a signal or with the failure of a node;
+//! - the watch loop of each service, or without `--watch` only the seed;
+//! - the archive and the worker of each cluster;
+//! - the relay, which carries messages between the clusters.
+
+use std::future::pending;
+use std::path::Path;
+
+use futures::future::{join_all, try_join_all};
+use quorate_operator::Identities;
+use quorate_operator::escape::one_line;
+use quorate_operator::relay::Relay;
+
+use super::args::DevArgs;
+use super::input::Input;
+use super::local_cluster::LocalCluster;
+use super::plan::ServicePlan;
+use super::project::Project;
+use super::seed::Seed;
+use super::target::{Target, partitions_of};
+use super::watch::{self, RunningService};
+use super::watch_group::WatchGroup;
+use super::worker::{Worker, WorkerProgram};
+use super::{http_port, keys, orders, services_file};
+use crate::error::{CliError, Exit, Result};
+use crate::local_node::runtime::reusing_compiler;
+use crate::module_crate::enclosing_project;
+use crate::module_file::admission::engine;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print;
+use crate::terminal::signals::Signals;
+
+/// One run of `quorate dev`.
+pub(super) struct DevRun<'a> {
+    pub(super) args: &'a DevArgs,
+    pub(super) options: &'a GlobalArgs,
+    /// Never empty.
+    pub(super) services: &'a [ServicePlan],
+    /// The file of services to write. `None` for a cluster that runs alone.
+    pub(super) services_path: Option<&'a Path>,
+}
+
+impl DevRun<'_> {
+    /// Serves until a signal arrives or something fails. In both cases, all nodes are shut down.
+    pub(super) async fn run(&self) -> Result {
+        let mut signals = Signals::new()?;
+        let mut projects = Vec::new();
+        let mut clusters = Vec::new();
+        for service in self.services {
+            // The build and all nodes of a service share one compiler, so each module is compiled only once.
+            let compiler = reusing_compiler().shared();
+            if let Some(module) = service.partitions[0].watched_module() {
+                let engine = engine()?.with_compiler(compiler.clone());
+                projects.push(Project::open(module, engine, self.options)?);
+            }
+            for plan in &service.partitions {
+                clusters.push(LocalCluster::new(plan, compiler.clone()));
+            }
+        }
+        let served = Box::pin(self.serve(&mut clusters, projects, &mut signals)).await;
+        // The fault of a node is reported first, because it probably explains any other error.
+        for stopped in join_all(clusters.into_iter().map(LocalCluster::shut_down)).await {
+            stopped?;
+        }
+        served?;
+        Ok(Exit::OK)
+    }
+
+    /// `projects` has one project for each service, or is empty without `--watch`.
+    async fn serve(
+        &self,
+        clusters: &mut [LocalCluster<'_>],
+        projects: Vec<Project>,
+        signals: &mut Signals,
+    ) -> Result<()> {
+        let seed = Seed::new(self.args.seed.as_deref(), self.first_data_directory())?;
+        for cluster in clusters.iter_mut() {
+            Box::pin(start(cluster)).await?;
+        }
+        let targets = self.announce(clusters)?;
+        let services = group_by_service(&targets);
+        let input = Input::open(self.args.runs_services());
+        let group = WatchGroup::new(self.args, self.options, &input, &seed, services.len());
+        let mut workers = Vec::new();
+        for service in &services {
+            for target in service.targets {
+                workers.push(Worker::new(target.plan, &service.worker_program));
+            }
+        }
+
+        let histories = targets
+            .iter()
+            .map(|target| Box::pin(target.history.record(&target.running, &target.cluster)));
+        let running_workers = workers.iter_mut().map(|worker| Box::pin(worker.keep_running()));
+        let result = tokio::select! {
+            // Ctrl-C also ends the compiler. The signal is looked at first, so that this is not reported as an error.
+            biased;
+            result = orders::execute_until_end(clusters, &input, signals, self.options) => result,
+            result = Box::pin(provide_modules(projects, &services, &group)) => result,
+            Err(error) = try_join_all(histories) => Err(error),
+            Err(error) = try_join_all(running_workers) => Err(error),
+            result = Box::pin(relay_messages(&targets, &group)) => result,
+        };
+        // A stopped worker closes its session. Otherwise that session would still get jobs in the next run.
+        join_all(workers.iter_mut().map(|worker| worker.stop())).await;
+        result
+    }
+
+    /// Returns the directory of the first cluster, which also has the keys and the marker of the seed.
+    fn first_data_directory(&self) -> &Path {
+        &self.services[0].partitions[0].data
+    }
+
+    /// Tells the user how to reach the started clusters, and returns the same access for this command's own tasks.
+    fn announce<'c>(&self, clusters: &[LocalCluster<'c>]) -> Result<Vec<Target<'c>>> {
+        let mut operator = None;
+        if self.args.secure {
+            let directory = keys::operator_identity(self.first_data_directory());
+            print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
+            operator = Some(directory);
+        }
+        // Scripts read the addresses from standard output, so remarks go to standard error.
+        match &self.args.data_dir {
+            Some(data) => eprintln!("data   kept in {}", data.display()),
+            None => {
+                eprintln!(
+                    "data   temporary, deleted when this command ends; --data-dir DIR keeps it"
+                );
+            }
+        }
+        let identity = Identities::default().read(operator.as_deref())?;
+        if let Some(path) = self.services_path {
+            let listings: Vec<_> = self.services.iter().map(ServicePlan::listing).collect();
+            services_file::write(path, &listings)?;
+            eprintln!("wrote  {}, for `quorate --service NAME`", path.display());
+        }
+        clusters
+            .iter()
+            .map(|cluster| Target::new(cluster, identity.clone(), self.options))
+            .collect()
+    }
+}
+
+/// Starts the nodes of a cluster, and prints their addresses.
+async fn start(cluster: &mut LocalCluster<'_>) -> Result<()> {
+    let plan = cluster.plan;
+    cluster.start_all().await?;
+    http_port::listen(plan.ports.shared_http(), cluster.running()).await?;
+    print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
+    // The client endpoints of services are in the file of services.
+    if !plan.args.runs_services() {
+        for node in cluster.nodes() {
+            print(&format!("client tcp://{}", node.client_address()))?;
+        }
+    }
+    Ok(())
+}
+
+/// The partitions of each service must be next to each other in `targets`.
+fn group_by_service<'a>(targets: &'a [Target<'a>]) -> Vec<RunningService<'a>> {
+    targets
+        .chunk_by(|one, other| one.plan.place.service == other.plan.place.service)
+        .map(|targets| RunningService { targets, worker_program: WorkerProgram::default() })
+        .collect()
+}
+
+/// Runs the watch loops. Without projects, the only cluster keeps the module that it has. Returns only with an error.
+async fn provide_modules(
+    projects: Vec<Project>,
+    services: &[RunningService<'_>],
+    group: &WatchGroup<'_>,
+) -> Result<()> {
+    if projects.is_empty() {
+        Box::pin(prepare_without_watch(services[0].targets, group)).await?;
+        return pending().await;
+    }
+    let mut watch_loops = Vec::new();
+    for (project, service) in projects.into_iter().zip(services) {
+        watch_loops.push(watch::run(project, service, group));
+    }
+    try_join_all(watch_loops).await?;
+    Ok(())
+}
+
+/// Applies the seed to the only cluster, and prints `ready`.
+async fn prepare_without_watch(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Result<()> {
+    let target = &targets[0];
+    target.running.wait_for_any().await;
+    target.history.wait_for_first_snapshot().await;
+    name_active_module(target).await?;
+    group.seed.apply(&partitions_of(targets), group.options).await?;
+    group.input.announce_ready(group.options)
+}
+
+/// Says which module is active. With data from an earlier run, that need not be the one of `--module`.
+async fn name_active_module(target: &Target<'_>) -> Result<()> {
+    let admin = target.running.oldest().await.admin.to_string();
+    let node = target.cluster.node(&admin, target.cluster.deadline());
+    let overview =
+        node.modules().await.map_err(|error| CliError::host(format!("{admin}: {error}")))?;
+    let Some(active) = overview.history.last() else { return Ok(()) };
+    eprintln!("module {}", one_line(&format!("{} {}", active.name, active.version)));
+    // A user in the directory of a project has probably forgotten `--watch`.
+    if target.plan.args.module.is_none()
+        && let Some(project) = enclosing_project(Path::new("."))
+    {
+        eprintln!(
+            "warning: this does not build the project in {}; `quorate dev --watch` there builds and serves it",
+            project.display()
+        );
+    }
+    Ok(())
+}
+
+/// Waits until a relay is needed, and then carries messages until the future is dropped.
+async fn relay_messages(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Result<()> {
+    group.wait_until_relay_is_needed().await;
+    // The relay needs the place of every cluster, even of one that runs alone.
+    let clusters =
+        targets.iter().map(|target| target.cluster.clone().with_place(target.plan.place.clone()));
+    let relay = Relay::new(clusters.collect())?;
+    Box::pin(relay.run()).await;
+    Ok(())
+}

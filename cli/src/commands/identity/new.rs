@@ -1,0 +1,238 @@
+//! `quorate identity new`: generates the directory of a new cluster, with the first operator and all nodes.
+//!
+//! There are three kinds of cluster: nodes with fixed ids, seats (`--seats`), and seats as pods of a Helm release
+//! (`--kubernetes`). A node whose host is named with `--node` also gets a configuration file.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_raft::seat::SEAT_MAX;
+use serde_json::json;
+
+use crate::error::{CliError, Result};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
+use crate::keys::kubernetes::{Release, SECRET};
+use crate::keys::node_config::{CLIENT_PORT, Host, NodeNumber, RAFT_PORT, node_config, parse_host};
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(super) const HELP: &str = "\
+The name of the directory becomes the name of the cluster. Each node and the operator `admin` have a
+directory in it. Whoever has the file ca.key can control the cluster.
+
+Examples:
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3 --seats 3
+  quorate identity new orders --kubernetes orders.shop --seats 5";
+
+const CLUSTER_NAME_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Args)]
+pub(crate) struct NewIdentityArgs {
+    /// Directory to create
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Address of a host, without a port; can be repeated. The ids count from 1, or from ID
+    #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node)]
+    #[arg(required_unless_present = "seats")]
+    nodes: Vec<NodeArg>,
+    /// Generate this many seats, whose nodes replace themselves if they lose their data. Implies --no-auto-form
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
+    seats: Option<u64>,
+    /// Write the Secret for this release of the Helm chart
+    #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats", conflicts_with = "nodes")]
+    kubernetes: Option<Release>,
+    /// The nodes form a cluster only by `quorate cluster form`
+    #[arg(long)]
+    no_auto_form: bool,
+}
+
+impl NewIdentityArgs {
+    /// Returns true if the nodes wait for `quorate cluster form`.
+    fn forms_on_command(&self) -> bool {
+        self.no_auto_form || self.seats.is_some()
+    }
+}
+
+/// One value of `--node`.
+#[derive(Debug, Clone)]
+struct NodeArg {
+    id: Option<u64>,
+    host: Host,
+}
+
+fn parse_node(text: &str) -> Result<NodeArg, String> {
+    let Some((id, host)) = text.split_once('=') else {
+        return Ok(NodeArg { id: None, host: parse_host(text)? });
+    };
+    match id.parse::<u32>() {
+        Ok(id) if id > 0 => Ok(NodeArg { id: Some(id.into()), host: parse_host(host)? }),
+        _ => Err("expected an id from 1 before the =".to_owned()),
+    }
+}
+
+/// A host with the id of its node. With `--seats`, the id is the number of the seat.
+struct Node<'a> {
+    id: u64,
+    host: &'a Host,
+}
+
+pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
+    let path = std::path::absolute(&args.directory).unwrap_or_else(|_| args.directory.clone());
+    let Some(name) = cluster_name(&path) else {
+        let text = format!("{} cannot be the name of a cluster", args.directory.display());
+        let hint = format!("name a directory with at most {CLUSTER_NAME_BYTES_MAX} bytes");
+        return Err(CliError::input(text).hint(hint));
+    };
+    if let Some(release) = &args.kubernetes {
+        return run_for_kubernetes(&path, release, args.seats.unwrap_or(0), options);
+    }
+
+    let nodes = number_nodes(args)?;
+    let cluster = ClusterFolder::create(&path)?;
+    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
+    let members = members_config(args, &nodes);
+    match args.seats {
+        Some(seats) => add_seats(&cluster, name, seats, &nodes, &members)?,
+        None => add_nodes(&cluster, name, &nodes, &members)?,
+    }
+
+    let endpoints: Vec<String> =
+        nodes.iter().map(|node| format!("tcp://{}", node.host.with_port(CLIENT_PORT))).collect();
+    let identity = path.join(FIRST_OPERATOR);
+    let result = json!({ "identity": identity, "endpoints": endpoints });
+    print_result(&result, |_| next_steps(args, &nodes, &identity, &endpoints), options)
+}
+
+/// Returns the name of the directory, if it is a valid name of a cluster.
+fn cluster_name(path: &Path) -> Option<&str> {
+    let name = path.file_name()?.to_str()?;
+    if name.len() > CLUSTER_NAME_BYTES_MAX || name.contains(char::is_control) {
+        return None;
+    }
+    Some(name)
+}
+
+/// Gives each `--node` without an id the id after the previous one. Checks that hosts and ids are unique.
+fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
+    let mut nodes: Vec<Node<'_>> = Vec::new();
+    let mut next_id = 1;
+    for NodeArg { id, host } in &args.nodes {
+        let id = id.unwrap_or(next_id);
+        if nodes.iter().any(|other| other.host == host) {
+            let text = format!("--node {host} is given twice");
+            return Err(CliError::input(text).hint(format!("node {id} needs its own host")));
+        }
+        if nodes.iter().any(|other| other.id == id) {
+            return Err(CliError::input(format!("two nodes have the id {id}")));
+        }
+        if let Some(seats) = args.seats
+            && id > seats
+        {
+            let text = format!("--node {host} would have seat {id}, but --seats is {seats}");
+            return Err(CliError::input(text));
+        }
+        nodes.push(Node { id, host });
+        next_id = id + 1;
+    }
+    Ok(nodes)
+}
+
+/// Returns the end of the configuration file, which is the same for all nodes.
+fn members_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
+    let form = if args.forms_on_command() {
+        "# Without data, the node waits for `quorate cluster form`.\nform = false\n"
+    } else {
+        ""
+    };
+    let mut peers = String::new();
+    for Node { id, host } in nodes {
+        peers += &format!("{id} = \"tcp://{}\"\n", host.with_port(RAFT_PORT));
+    }
+    format!(
+        "{form}\n[cluster.peers]\n{peers}\n\
+         # Of a new cluster only: the first module, \"kv\", \"counter\", \"work-queue\" or a file.\n\
+         [genesis]\nmodule = \"kv\"\n"
+    )
+}
+
+fn add_nodes(
+    cluster: &ClusterFolder,
+    cluster_name: &str,
+    nodes: &[Node<'_>],
+    members: &str,
+) -> Result<()> {
+    for node in nodes {
+        let config = node_config(node.host, cluster_name, NodeNumber::Id(node.id), members);
+        cluster.add_node(node.id, &node.host.to_string(), Some(&config))?;
+    }
+    Ok(())
+}
+
+/// A seat without a host in `nodes` gets only an identity.
+fn add_seats(
+    cluster: &ClusterFolder,
+    cluster_name: &str,
+    seats: u64,
+    nodes: &[Node<'_>],
+    members: &str,
+) -> Result<()> {
+    for seat in 1..=seats {
+        if let Some(node) = nodes.iter().find(|node| node.id == seat) {
+            let config = node_config(node.host, cluster_name, NodeNumber::Seat(seat), members);
+            cluster.add_seat(seat, &[node.host.to_string()], Some(&config))?;
+        } else {
+            cluster.add_seat(seat, &[], None)?;
+        }
+    }
+    Ok(())
+}
+
+/// Tells the user what to do with the new directory. `identity` is the directory of the first operator.
+fn next_steps(
+    args: &NewIdentityArgs,
+    nodes: &[Node<'_>],
+    identity: &Path,
+    endpoints: &[String],
+) -> String {
+    let directory = args.directory.display();
+    let identity = identity.display();
+    let kind = if args.seats.is_some() { "seat" } else { "node" };
+    let first = nodes.first().map_or(1, |node| node.id);
+    let config = if nodes.is_empty() { "" } else { " and the configuration" };
+    let endpoints =
+        if nodes.is_empty() { "tcp://HOST:7400".to_owned() } else { endpoints.join(",") };
+    let form = if args.forms_on_command() { "\n  quorate cluster form" } else { "" };
+    format!(
+        "{directory}/{kind}-{first} has the identity{config} of {kind} {first}, and so on. Copy each directory to\n\
+         its host. Keep {directory}/ca.key secret: whoever has it can control the cluster.\n\
+         As soon as the nodes run, this machine can control them:\n  \
+         export QUORATE_IDENTITY={identity}\n  \
+         export QUORATE_ENDPOINTS={endpoints}{form}"
+    )
+}
+
+/// Generates seats without configuration files, because the Helm chart has those.
+fn run_for_kubernetes(path: &Path, release: &Release, seats: u64, options: &GlobalArgs) -> Result {
+    if seats < 3 {
+        return Err(CliError::input("the chart runs 3 or 5 pods, and each needs a seat")
+            .hint("use --seats 5"));
+    }
+    let cluster = ClusterFolder::create(path)?;
+    cluster.set_release(release)?;
+    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
+    for seat in 1..=seats {
+        cluster.add_seat(seat, &[], None)?;
+    }
+
+    let result = json!({ "identity": path.join(FIRST_OPERATOR), "secret": path.join(SECRET) });
+    let directory = path.display();
+    let Release { name, namespace } = release;
+    let text = format!(
+        "Keep {directory}/ca.key secret: whoever has it can control the cluster. Install the nodes:\n  \
+         kubectl apply -f {directory}/{SECRET}\n  \
+         helm -n {namespace} install {name} packaging/helm\n  \
+         export QUORATE_IDENTITY={directory}/{FIRST_OPERATOR}"
+    );
+    print_result(&result, |_| text, options)
+}

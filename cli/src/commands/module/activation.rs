@@ -1,0 +1,68 @@
+//! The flags and the output that `quorate module deploy` and `quorate module rollback` share.
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_admin_api::ActivationOutcome;
+use quorate_operator::deployment::{ActivationSettings, DeployedModule};
+
+use crate::error::Result;
+use crate::options::parse_timeout;
+use crate::payload::read_module_argument;
+use crate::terminal::output::short_hash;
+
+/// Options of `deploy` and `rollback`.
+#[derive(Debug, Args)]
+pub(super) struct ActivationArgs {
+    /// Argument for the migration or init function, at most 64 KiB; @FILE reads a file
+    #[arg(long, value_name = "TEXT|@FILE")]
+    argument: Option<String>,
+    /// Time for the nodes to compile the module, and then to apply the activation
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_timeout)]
+    wait: Duration,
+    /// Activate when a majority is ready; the other nodes apply nothing until they have compiled it
+    #[arg(long)]
+    force: bool,
+    /// Activate the module even if clients of the active one do not work with it
+    #[arg(long)]
+    break_clients: bool,
+    /// Activate the module even if it loses or reinterprets the data there, such as cards.remark
+    #[arg(long, value_name = "PLACE")]
+    accept: Vec<String>,
+    /// Neither decode the stored data nor compare its types
+    #[arg(long)]
+    skip_data_check: bool,
+    /// Refuse the module if commands would wait longer for its migration or indexes
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, conflicts_with = "skip_data_check")]
+    max_pause: Option<Duration>,
+}
+
+impl ActivationArgs {
+    /// Fails if the file that `--argument` names cannot be read, or if the argument is too long.
+    pub(super) fn settings(&self) -> Result<ActivationSettings> {
+        Ok(ActivationSettings {
+            argument: read_module_argument(self.argument.as_deref())?,
+            wait: self.wait,
+            force: self.force,
+            break_clients: self.break_clients,
+            accepted_paths: self.accept.clone(),
+            skip_data_check: self.skip_data_check,
+            max_pause: self.max_pause,
+        })
+    }
+}
+
+pub(super) fn format_deployed(deployed: &DeployedModule) -> String {
+    let DeployedModule { name, version, state_version, index, nodes, .. } = deployed;
+    let hash = short_hash(&deployed.hash);
+    let module = format!("{name} {version} ({hash}, state version {state_version})");
+    match deployed.outcome {
+        ActivationOutcome::AlreadyActive => {
+            format!("{module} is already active, since entry {index}")
+        }
+        ActivationOutcome::MigrationAborted => {
+            format!("aborted the migration; {module} stays active")
+        }
+        _ => format!("{module} is active since entry {index}, on {} nodes", nodes.len()),
+    }
+}

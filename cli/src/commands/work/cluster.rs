@@ -1,0 +1,78 @@
+//! The connections of a worker to one cluster. No other file of `quorate work` knows about endpoints,
+//! identities or time limits.
+
+use quorate_client::{CallError, ClientBuilder};
+use quorate_core::module::PayloadKind;
+pub(super) use quorate_operator::Session;
+use quorate_operator::{Cluster, UserPayload, call_error};
+use quorate_schema::Schema;
+
+use crate::compat::OldJob;
+use crate::error::{CliError, Result};
+use crate::options::GlobalArgs;
+
+/// A cluster whose jobs the worker runs: the only one, or one partition of a service.
+pub(super) struct ServedCluster {
+    cluster: Cluster,
+}
+
+impl ServedCluster {
+    /// Returns the clusters that the user has chosen. There is at least one.
+    pub(super) fn all(options: &GlobalArgs) -> Result<Vec<Self>> {
+        let partitions = options.partitions()?;
+        let clusters = partitions.all()?;
+        Ok(clusters.into_iter().map(|cluster| Self { cluster: cluster.clone() }).collect())
+    }
+
+    /// Returns the partition number, if the service has several partitions.
+    pub(super) fn partition(&self) -> Option<u32> {
+        match self.cluster.place() {
+            Some(place) if place.count > 1 => Some(place.partition),
+            _ => None,
+        }
+    }
+
+    /// Runs `work`. If the cluster is one of several partitions, an error says which one.
+    pub(super) fn naming_errors<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+    ) -> impl Future<Output = Result<T>> {
+        self.cluster.naming_errors(work)
+    }
+
+    pub(super) async fn open_session(
+        &self,
+        configure: impl Fn(ClientBuilder) -> ClientBuilder,
+    ) -> Result<Session> {
+        let deadline = self.cluster.deadline();
+        let discovery = self.cluster.discover(deadline).await?;
+        discovery.open_session(deadline, configure).await
+    }
+
+    /// Converts the error of a call in `session`.
+    pub(super) async fn call_error(&self, session: &Session, error: CallError) -> CliError {
+        call_error(&session.converter, error, self.cluster.deadline()).await
+    }
+
+    /// Returns the schema of the active module. Returns `None` if this identity may not read it, or
+    /// if the module is the work-queue of release 0.1.0, which has no schema.
+    pub(super) async fn module_schema(&self) -> Result<Option<Schema>> {
+        // The schema comes from the admin API, which only operators can use.
+        if self.cluster.check_operator().is_err() {
+            return Ok(None);
+        }
+        let deadline = self.cluster.deadline();
+        let discovery = self.cluster.discover_members(deadline).await?;
+        let no_schema = match discovery.active_schema(deadline).await {
+            Ok(schema) => return Ok(Some(schema)),
+            Err(error) if error.is_missing_schema() => error,
+            Err(error) => return Err(error),
+        };
+        // Only the old work-queue can encode this command. The command is not run.
+        let probe = serde_json::from_str(OldJob::PROBE).expect("the probe is JSON");
+        let converter = discovery.converter();
+        let encoded =
+            converter.to_bytes(PayloadKind::Command, UserPayload::Json(probe), deadline).await;
+        if encoded.is_ok() { Ok(None) } else { Err(no_schema) }
+    }
+}

@@ -1,0 +1,206 @@
+//! Tells the module how a job has ended. Each kind of job has its own commands for that:
+//!
+//! - Typed jobs use the reports of the module's library, through [`TypedReporter`].
+//! - Jobs with a capability use the module's own commands, through [`CommandReporter`].
+//! - Jobs of the work-queue of release 0.1.0 use an older format of those commands.
+
+use std::time::Duration;
+
+use quorate_client::worker_loop::{REPORT_TIMEOUT, Reporter, TypedReporter, is_not_assigned};
+use quorate_client::{CallError, CallRejection, Client};
+use quorate_gateway::description::{DESCRIBE_QUERY, Description};
+use quorate_guest::__private::JobReports;
+use quorate_guest::JobError;
+use quorate_schema::{Schema, Type};
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+
+use super::job::Job;
+use super::outcome::{JobEnd, JobOutcome};
+use crate::compat::OldJob;
+use crate::error::{CliError, Exit, Result, Slug};
+
+/// A [`Reporter`] that can also report the output of a command or webhook.
+pub(super) trait ResultReporter: Reporter {
+    /// Returns true if the jobs are known to have no result.
+    async fn ignores_results(&self) -> bool;
+
+    /// Reports the output of an attempt, or its failure. An error ends the worker.
+    async fn report_end(&self, result: Result<String, Failure>) -> Result<JobEnd>;
+}
+
+pub(super) struct Failure {
+    pub(super) reason: String,
+    /// True if the job must not be tried again. Only typed jobs support this.
+    pub(super) is_final: bool,
+}
+
+impl ResultReporter for TypedReporter<'_> {
+    /// Asks the cluster each time, because a deployment can change the type of the result.
+    async fn ignores_results(&self) -> bool {
+        let Some(schema) = query_schema(self.client).await else { return false };
+        schema.jobs.get(self.name).is_some_and(|types| types.result == Type::Null)
+    }
+
+    async fn report_end(&self, result: Result<String, Failure>) -> Result<JobEnd> {
+        let candidates = match result {
+            Ok(output) => Ok(candidate_results(&output)),
+            Err(Failure { reason, is_final }) => Err(JobError::__new(reason, is_final)),
+        };
+        let mut reports = JobReports::new(self.name, self.job, candidates);
+        let sent = self.send(&mut reports).await;
+        // `reports` has advanced to the last report that was sent.
+        let outcome = match sent {
+            Ok(()) if reports.is_done() => JobOutcome::Done,
+            Ok(()) => JobOutcome::Failed,
+            Err(error) if is_not_assigned(&error) => JobOutcome::Late,
+            Err(error) => return end_without_report(self.job, &error),
+        };
+        Ok(JobEnd { outcome, error: reports.error().map(str::to_owned) })
+    }
+}
+
+/// Returns the schema of the active module, or `None` if the cluster does not provide one.
+async fn query_schema(client: &Client) -> Option<Schema> {
+    let client = client.with_call_timeout(REPORT_TIMEOUT);
+    let described = client.query_bytes(DESCRIBE_QUERY.to_vec()).await.ok()?;
+    let description: Description = serde_json::from_slice(&described.answer).ok()?;
+    let schema_json = description.schema?.to_string();
+    Schema::parse(schema_json.as_bytes()).ok()
+}
+
+/// Returns the results that an output may mean, in the order in which they are tried: first the
+/// output as JSON, and then as a string. Only the module knows which type is right.
+fn candidate_results(output: &str) -> Vec<Box<RawValue>> {
+    let mut candidates = Vec::new();
+    let json = if output.trim().is_empty() { "null" } else { output };
+    if let Ok(value) = serde_json::from_str::<Box<RawValue>>(json) {
+        candidates.push(value);
+    }
+    if let Ok(string) = to_raw_value(output) {
+        candidates.push(string);
+    }
+    candidates
+}
+
+/// Reports on one attempt with the module's own commands `done`, `failed` and `renew`.
+pub(super) struct CommandReporter<'a> {
+    pub(super) client: &'a Client,
+    pub(super) job: &'a Job,
+    pub(super) format: CommandFormat<'a>,
+}
+
+pub(super) enum CommandFormat<'a> {
+    Current,
+    /// The format of the work-queue of release 0.1.0.
+    Old(&'a OldJob),
+}
+
+impl Reporter for CommandReporter<'_> {
+    fn lease(&self) -> Duration {
+        Duration::from_secs(self.job.lease_seconds.into())
+    }
+
+    /// These jobs need no confirmation.
+    async fn confirm(&self) -> bool {
+        true
+    }
+
+    async fn renew(&self) -> Result<(), CallError> {
+        self.send("renew", json!({ "job": self.job.id })).await
+    }
+}
+
+impl ResultReporter for CommandReporter<'_> {
+    /// The command `done` always takes a result.
+    async fn ignores_results(&self) -> bool {
+        false
+    }
+
+    async fn report_end(&self, result: Result<String, Failure>) -> Result<JobEnd> {
+        match result {
+            Ok(output) => self.report_done(&output).await,
+            Err(failure) => self.report_failed(failure.reason).await,
+        }
+    }
+}
+
+impl CommandReporter<'_> {
+    /// If the module refuses the result, reports a failure instead.
+    async fn report_done(&self, output: &str) -> Result<JobEnd> {
+        let sent = self.send("done", json!({ "job": self.job.id, "result": output })).await;
+        match sent {
+            Ok(()) => Ok(JobEnd::without_error(JobOutcome::Done)),
+            Err(error) if is_not_assigned(&error) => Ok(JobEnd::without_error(JobOutcome::Late)),
+            Err(CallError::Rejected {
+                rejection: CallRejection::Application { payload, .. },
+                ..
+            }) => {
+                let refusal = String::from_utf8_lossy(&payload);
+                self.report_failed(format!("the result was refused: {refusal}")).await
+            }
+            Err(error) => end_without_report(self.job.id, &error),
+        }
+    }
+
+    async fn report_failed(&self, reason: String) -> Result<JobEnd> {
+        let sent = self.send("failed", json!({ "job": self.job.id, "error": reason })).await;
+        let outcome = match sent {
+            Ok(()) => JobOutcome::Failed,
+            Err(error) if is_not_assigned(&error) => JobOutcome::Late,
+            Err(error) => return end_without_report(self.job.id, &error),
+        };
+        Ok(JobEnd { outcome, error: Some(reason) })
+    }
+
+    /// Sends a command to the module, which runs it exactly once.
+    async fn send(&self, name: &str, fields: Value) -> Result<(), CallError> {
+        let command = match self.format {
+            CommandFormat::Current => json!({ name: fields }),
+            CommandFormat::Old(old) => old.command(name, fields),
+        };
+        let client = self.client.with_call_timeout(REPORT_TIMEOUT);
+        let applied = client.call_bytes(command.to_string().into_bytes()).await?;
+
+        // The old module answers a late report with a response. Turn it into the current error.
+        if matches!(self.format, CommandFormat::Old(_)) && applied.response == OldJob::LATE {
+            let code = quorate_guest::Error::NOT_ASSIGNED;
+            return Err(CallError::Rejected {
+                request_id: Some(applied.request_id),
+                commit_index: Some(applied.commit_index),
+                rejection: CallRejection::Application { code, payload: applied.response },
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Handles a report that the module has not stored. If the session has ended, another worker gets the
+/// job, and this worker continues. Any other error ends this worker.
+fn end_without_report(job: u64, error: &CallError) -> Result<JobEnd> {
+    match error {
+        CallError::SessionEnded { .. } | CallError::Stopped | CallError::Disconnected { .. } => {
+            Ok(JobEnd::without_error(JobOutcome::GivenBack))
+        }
+        other => {
+            let text = format!("the cluster did not accept the result of job {job}: {other}");
+            Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn candidates(output: &str) -> Vec<String> {
+        candidate_results(output).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn output_is_json_or_a_string() {
+        assert_eq!(candidates("12\n"), ["12", r#""12\n""#]);
+        assert_eq!(candidates("ok"), [r#""ok""#]);
+        assert_eq!(candidates(""), ["null", "\"\""]);
+    }
+}

@@ -1,0 +1,115 @@
+//! Runs one attempt at a job: confirms it, does the work while it renews the lease, and reports the
+//! result. The steps are the same for each kind of job. Only the reporter differs.
+
+use quorate_client::Client;
+use quorate_client::worker_loop::{Reporter, TypedReporter, is_not_assigned, renew_until_failure};
+use tokio::sync::watch;
+
+use super::command;
+use super::job::{Job, JobKind};
+use super::outcome::{JobEnd, JobOutcome, WorkResult};
+use super::reporters::{CommandFormat, CommandReporter, Failure, ResultReporter};
+use super::webhook::Webhook;
+use crate::error::Result;
+use crate::options::Format;
+
+/// A longer output might not fit into a report, so it is sent only to a module that reads it.
+const SHORT_OUTPUT_BYTES_MAX: usize = 4 << 10;
+
+/// The work to do for each job.
+pub(super) enum Action {
+    /// Prints the job, which then counts as done.
+    Print,
+    /// Runs this shell command.
+    Exec(String),
+    Post(Box<Webhook>),
+}
+
+pub(super) struct JobRunner<'a> {
+    pub(super) action: &'a Action,
+    pub(super) format: Format,
+    /// The channel is closed when the worker must stop.
+    pub(super) stopped: watch::Receiver<()>,
+}
+
+impl JobRunner<'_> {
+    /// Runs a job, and reports its result in the session of `client`. An error ends the worker.
+    pub(super) async fn run(&self, client: &Client, job: &Job) -> Result<JobEnd> {
+        match &job.kind {
+            JobKind::Typed { name } => {
+                let reporter = TypedReporter {
+                    client,
+                    name,
+                    job: job.id,
+                    attempt: job.attempt,
+                    is_offer: job.is_offer,
+                    lease_seconds: job.lease_seconds,
+                };
+                self.run_with(job, &reporter).await
+            }
+            JobKind::Capability => {
+                let reporter = CommandReporter { client, job, format: CommandFormat::Current };
+                self.run_with(job, &reporter).await
+            }
+            JobKind::Old(old) => {
+                let reporter = CommandReporter { client, job, format: CommandFormat::Old(old) };
+                self.run_with(job, &reporter).await
+            }
+        }
+    }
+
+    async fn run_with(&self, job: &Job, reporter: &impl ResultReporter) -> Result<JobEnd> {
+        if !reporter.confirm().await {
+            return Ok(JobEnd::without_error(JobOutcome::Late));
+        }
+        // If the job is lost, the work is dropped, which kills a command.
+        let result = tokio::select! {
+            result = self.work(job, reporter) => result?,
+            () = renew_until_lost(job, reporter) => return Ok(JobEnd::without_error(JobOutcome::Late)),
+        };
+        report(result, reporter).await
+    }
+
+    async fn work(&self, job: &Job, reporter: &impl ResultReporter) -> Result<WorkResult> {
+        match self.action {
+            Action::Print => {
+                job.print(self.format)?;
+                Ok(WorkResult::Succeeded(String::new()))
+            }
+            Action::Exec(exec) => {
+                command::run(exec, job, reporter.ignores_results(), self.stopped.clone()).await
+            }
+            Action::Post(webhook) => Ok(webhook.post(job, self.stopped.clone()).await),
+        }
+    }
+}
+
+/// Renews the lease periodically. Returns when the module says that this worker has lost the job.
+async fn renew_until_lost(job: &Job, reporter: &impl Reporter) {
+    loop {
+        let error = renew_until_failure(reporter).await;
+        if is_not_assigned(&error) {
+            return;
+        }
+        // If the session has ended, the worker's loop notices that, and drops the job.
+        tracing::warn!("cannot renew the lease of job {}: {error}", job.id);
+    }
+}
+
+/// Reports the result of the work. If the module ignores results, a long or unreadable output does
+/// not make the attempt fail.
+async fn report(result: WorkResult, reporter: &impl ResultReporter) -> Result<JobEnd> {
+    let reported = match result {
+        WorkResult::Succeeded(output) => {
+            let is_long = output.len() > SHORT_OUTPUT_BYTES_MAX;
+            if is_long && reporter.ignores_results().await { Ok(String::new()) } else { Ok(output) }
+        }
+        WorkResult::Unreadable(_) if reporter.ignores_results().await => Ok(String::new()),
+        WorkResult::Unreadable(reason) | WorkResult::Failed(reason) => {
+            Err(Failure { reason, is_final: false })
+        }
+        WorkResult::GivenUp(reason) => Err(Failure { reason, is_final: true }),
+        WorkResult::Stopped => return Ok(JobEnd::without_error(JobOutcome::GivenBack)),
+    };
+    reporter.report_end(reported).await
+}

@@ -1,0 +1,95 @@
+//! Offers the names of operations and fields, for completion in a shell.
+
+use quorate_operator::CallKind;
+use quorate_schema::{Field, Operation, Schema};
+
+use super::operations;
+
+/// A word that the shell can insert.
+pub(crate) struct NextWord<'a> {
+    pub(crate) word: String,
+    pub(crate) description: Option<&'a str>,
+}
+
+/// Returns the words that complete `current`. `arguments` are all arguments for the payload, including `current`.
+pub(crate) fn next_words<'a>(
+    schema: &'a Schema,
+    kind: CallKind,
+    arguments: &[String],
+    current: &str,
+) -> Vec<NextWord<'a>> {
+    let operations = operations(schema, kind);
+    let mut words = match arguments.iter().position(|argument| argument == current) {
+        Some(0) => operations.iter().map(operation_name).collect(),
+        Some(_) => {
+            let fields = fields_of(schema, &operations, &arguments[0]).unwrap_or_default();
+            unused_fields(fields, &arguments[1..], current)
+        }
+        // `current` is only a part of an argument: the value of a field.
+        None => Vec::new(),
+    };
+    words.retain(|next| next.word.starts_with(current));
+    words
+}
+
+fn operation_name<'a>(operation: &Operation<'a>) -> NextWord<'a> {
+    let description = operation.variant.description.as_deref();
+    NextWord { word: operation.name.to_owned(), description }
+}
+
+fn fields_of<'a>(
+    schema: &'a Schema,
+    operations: &[Operation<'a>],
+    name: &str,
+) -> Option<&'a [Field]> {
+    let operation = operations.iter().find(|operation| operation.has_name(name))?;
+    schema.fields(operation.argument?)
+}
+
+/// Offers `field=` for each field that `assignments` do not set yet.
+fn unused_fields<'a>(
+    fields: &'a [Field],
+    assignments: &[String],
+    current: &str,
+) -> Vec<NextWord<'a>> {
+    let others: Vec<_> = assignments.iter().filter(|other| *other != current).collect();
+    // For `key=`, bash gives only `key`. The next word is then a value, and not a field.
+    if others.iter().any(|other| !other.contains('=')) {
+        return Vec::new();
+    }
+    let mut words = Vec::new();
+    for field in fields {
+        let word = format!("{}=", field.name);
+        if !others.iter().any(|other| other.starts_with(&word)) {
+            words.push(NextWord { word, description: field.description.as_deref() });
+        }
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{KV, schema_of};
+    use super::*;
+
+    #[test]
+    fn names_and_missing_fields_are_offered() {
+        let schema = schema_of(KV);
+        for (line, current, expected) in [
+            ("", "", "set get delete compare-and-set watch unwatch"),
+            ("com", "com", "compare-and-set"),
+            ("set ", "", "key= value="),
+            ("set v", "v", "value="),
+            ("set key=a ", "", "value="),
+            ("set  value=1", "", "key="),
+            ("set key ", "", ""),
+            ("set key=v", "v", ""),
+            ("sett ", "", ""),
+        ] {
+            let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let words = next_words(&schema, CallKind::Command, &arguments, current);
+            let words: Vec<String> = words.into_iter().map(|next| next.word).collect();
+            assert_eq!(words.join(" "), expected, "{line}");
+        }
+    }
+}

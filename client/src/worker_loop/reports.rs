@@ -1,0 +1,151 @@
+//! Reports: the commands with which a worker tells the module about a job.
+//!
+//! A worker confirms a job before it begins, renews the lease while it works, and finally reports a
+//! result or a failure. [`TypedReporter`] sends the reports of typed jobs, which
+//! docs/internals/module-abi.md specifies. `quorate work` also has a [`Reporter`] for modules that
+//! define their own commands for this.
+
+use std::time::Duration;
+
+use quorate_guest::__private::JobReports;
+use quorate_guest::Error;
+use tokio::time::sleep;
+
+use crate::{CallError, CallRejection, Client, NotAppliedReason};
+
+/// Time for which a report waits for a leader. No session lasts longer without one.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// Time before a report is sent again, if the client has too many pending commands.
+const RESEND_DELAY: Duration = Duration::from_secs(1);
+const RENEWALS_PER_LEASE: u32 = 3;
+
+/// Sends the reports with which a worker keeps one attempt at a job.
+pub trait Reporter {
+    /// Returns the time after which the worker loses the job, unless it renews the lease.
+    fn lease(&self) -> Duration;
+
+    /// Call this before the work begins. Returns false if this worker no longer has the job.
+    fn confirm(&self) -> impl Future<Output = bool>;
+
+    /// Renews the lease once.
+    fn renew(&self) -> impl Future<Output = Result<(), CallError>>;
+}
+
+/// Renews a lease periodically. Returns the error of the first renewal that fails.
+pub async fn renew_until_failure(reporter: &impl Reporter) -> CallError {
+    loop {
+        sleep(reporter.lease() / RENEWALS_PER_LEASE).await;
+        if let Err(error) = reporter.renew().await {
+            return error;
+        }
+    }
+}
+
+/// Returns true if the module has refused a report because this worker does not have the job.
+pub fn is_not_assigned(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::Rejected {
+            rejection: CallRejection::Application { code: Error::NOT_ASSIGNED, .. },
+            ..
+        }
+    )
+}
+
+/// Sends the reports of one attempt at a typed job.
+#[derive(Debug)]
+pub struct TypedReporter<'a> {
+    /// The client whose session got the job.
+    pub client: &'a Client,
+    /// Name of the jobs in the module.
+    pub name: &'a str,
+    /// Id of the job.
+    pub job: u64,
+    /// Number of the attempt, from 1.
+    pub attempt: u32,
+    /// True if the module withdraws the job unless the worker confirms it within a few seconds.
+    pub is_offer: bool,
+    /// Length of the lease.
+    pub lease_seconds: u32,
+}
+
+impl TypedReporter<'_> {
+    /// Sends a report. If the module refuses it, sends the fallbacks in `reports` one after the
+    /// other: for example, a result that the module cannot accept becomes a failure.
+    ///
+    /// # Errors
+    /// The error of the last report, if the module has accepted none.
+    pub async fn send(&self, reports: &mut JobReports) -> Result<(), CallError> {
+        let client = self.client.with_call_timeout(REPORT_TIMEOUT);
+        loop {
+            let Err(error) = client.call_bytes(reports.command()).await else { return Ok(()) };
+            if matches!(error, CallError::NotApplied { reason: NotAppliedReason::TooManyPending }) {
+                sleep(RESEND_DELAY).await;
+                continue;
+            }
+            let Some(reason) = reason_for_fallback(&error) else { return Err(error) };
+            let has_fallback = reports.refused(&reason);
+            if !has_fallback {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Returns false if the offer was withdrawn before the confirmation arrived.
+    async fn accept_offer(&self) -> bool {
+        match self.send(&mut JobReports::begun(self.name, self.job)).await {
+            Ok(()) => true,
+            Err(error) if is_not_assigned(&error) => {
+                // The module sends no more jobs until the worker reports that it is ready. That
+                // fails only if the session has ended, or after a rollback of the module.
+                let _ = self.send(&mut JobReports::ready(self.name, self.job)).await;
+                false
+            }
+            // After a rollback, the module may not know offers. A renewal also shows who has the job.
+            Err(_) => self.renew().await.is_ok(),
+        }
+    }
+}
+
+impl Reporter for TypedReporter<'_> {
+    fn lease(&self) -> Duration {
+        Duration::from_secs(self.lease_seconds.into())
+    }
+
+    async fn confirm(&self) -> bool {
+        if self.is_offer {
+            return self.accept_offer().await;
+        }
+        if self.attempt == 1 {
+            return true;
+        }
+        // A worker that was blocked for a whole lease gets the same job again. The result of its
+        // earlier attempt may have ended the job since then, so check that the job still exists.
+        match self.renew().await {
+            Ok(()) => true,
+            Err(error) => !is_not_assigned(&error),
+        }
+    }
+
+    async fn renew(&self) -> Result<(), CallError> {
+        let mut renewal = JobReports::renewal(self.name, self.job);
+        self.send(&mut renewal).await
+    }
+}
+
+/// Returns why a report was refused, or `None` if a different report would fail as well.
+fn reason_for_fallback(error: &CallError) -> Option<String> {
+    if is_not_assigned(error) {
+        return None;
+    }
+    match error {
+        CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
+            Some(Error::from_payload(*code, payload).message().to_owned())
+        }
+        CallError::Rejected { rejection: CallRejection::Trapped { .. }, .. }
+        | CallError::NotApplied { reason: NotAppliedReason::TooLarge { .. } } => {
+            Some(error.to_string())
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,118 @@
+//! The status that a copier publishes, for its metrics and its reports to the cluster.
+
+use std::time::Duration;
+
+use quorate_runtime::drive::{Driver, Instant};
+
+use crate::catalog::Span;
+use crate::contents::{Contents, Loss};
+use crate::names::TimelineId;
+
+#[derive(Debug, Clone, Default)]
+pub struct CopyStatus {
+    /// `None` until the timeline that is being copied has a snapshot.
+    pub newest: Option<NewestEntry>,
+    /// Time of the oldest state in any timeline.
+    pub oldest_us: Option<u64>,
+    /// The retention of the timeline that is being copied.
+    pub keep: Option<Duration>,
+    /// The time up to which the stored record shows that no command is missing.
+    pub recorded_complete_us: u64,
+    /// The losses that nobody has accepted.
+    pub losses: Vec<Loss>,
+    pub failures: u64,
+    /// The time and the message of the last failure.
+    pub last_failure: Option<(Instant, String)>,
+}
+
+/// The newest entry that can be restored.
+#[derive(Debug, Clone, Copy)]
+pub struct NewestEntry {
+    pub timeline: TimelineId,
+    pub index: u64,
+    /// Start of the entry's span: every state from this time up to the entry can be restored.
+    pub from_us: u64,
+    pub time_us: u64,
+    /// The moment at which this process first saw an entry with this time in the archive.
+    seen_at: Instant,
+    /// The last moment at which the archive had all entries of the leader. An idle cluster may write none for days.
+    complete_at: Option<Instant>,
+}
+
+impl NewestEntry {
+    /// Returns the time for which the archive may lack commands.
+    pub fn age(&self, driver: &Driver) -> Duration {
+        let since = |moment| driver.now().saturating_duration_since(moment);
+        let by_wall_clock = Duration::from_micros(driver.wall_us().abs_diff(self.time_us));
+        // Take the greater age, so that a wrong wall clock can raise an alarm, but cannot hide one.
+        let age = by_wall_clock.max(since(self.seen_at));
+        match self.complete_at {
+            Some(complete_at) => age.min(since(complete_at)),
+            None => age,
+        }
+    }
+}
+
+impl CopyStatus {
+    /// Replaces the losses, and logs the new ones.
+    pub(super) fn set_losses(&mut self, losses: Vec<Loss>) {
+        for loss in &losses {
+            let is_same =
+                |known: &Loss| known.timeline == loss.timeline && known.first == loss.first;
+            if !self.losses.iter().any(is_same) {
+                tracing::error!("the archive has a gap: {loss}");
+            }
+        }
+        self.losses = losses;
+    }
+
+    /// Updates what can be restored. `current` is the timeline that is being copied.
+    pub(super) fn set_restorable(
+        &mut self,
+        contents: &Contents,
+        current: Option<TimelineId>,
+        now: Instant,
+    ) {
+        let first_snapshots =
+            contents.catalogs.values().filter_map(|catalog| catalog.snapshots.first());
+        self.oldest_us = first_snapshots.map(|snapshot| snapshot.time_us).min();
+        let Some(timeline) = current else {
+            self.keep = None;
+            self.newest = None;
+            return;
+        };
+        self.keep = contents.promise(timeline).keep_us.map(Duration::from_micros);
+        let span = contents.catalog(timeline).newest_span();
+        self.newest = span.map(|span| self.end_of(timeline, &span, now));
+    }
+
+    /// Describes the last entry of a span. Keeps the moments of the previous newest entry where they still hold.
+    fn end_of(&self, timeline: TimelineId, span: &Span, now: Instant) -> NewestEntry {
+        let mut newest = NewestEntry {
+            timeline,
+            index: span.last,
+            from_us: span.from_us,
+            time_us: span.to_us,
+            seen_at: now,
+            complete_at: None,
+        };
+        if let Some(previous) = self.newest {
+            if previous.time_us >= newest.time_us {
+                newest.seen_at = previous.seen_at;
+            }
+            if previous.index <= newest.index {
+                newest.complete_at = previous.complete_at;
+            }
+        }
+        newest
+    }
+
+    /// Records that the leader had no entry after `index` at the moment `complete_at`.
+    pub(super) fn note_complete(&mut self, index: u64, complete_at: Instant) {
+        if let Some(newest) = &mut self.newest
+            && newest.index >= index
+        {
+            newest.complete_at = Some(complete_at);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Reads the objects of format 1, which release 0.1.2 wrote. They have no frames, and are neither compressed nor
+//! encrypted. An error here is the description of the damage.
+
+use bytes::Bytes;
+use quorate_core::snapshot::{CHUNK_BYTES_MAX, checked_payload};
+use quorate_storage::segment::{Segment, SegmentError};
+
+use super::{Frame, Object};
+use crate::names::{ClusterId, SegmentName};
+use crate::tip::Tip;
+
+const CHUNKS_PER_PART: u64 = 16;
+
+/// The object is one segment, as a node sent it.
+pub(super) fn decode_segment(
+    bytes: Bytes,
+    cluster: ClusterId,
+    name: SegmentName,
+) -> Result<Object, String> {
+    let segment = Segment::decode(&bytes).map_err(|error| error.to_string())?;
+    if segment.cluster != cluster.0 {
+        return Err(format!("it belongs to cluster {}", ClusterId(segment.cluster)));
+    }
+    let first = segment.first();
+    let last = segment.last();
+    if first != name.first || last != name.last {
+        return Err(format!("it has the entries {first} to {last}"));
+    }
+    let tip = Tip::after(first.saturating_sub(1), name.time_us).extended(&segment.entries);
+    Ok(Object { tip: Some(tip), frames: vec![Frame::plain(last, bytes)] })
+}
+
+/// The object is a run of a snapshot's chunks, each with its own checksum.
+pub(super) fn decode_part(bytes: &Bytes, part_number: u64) -> Result<Object, String> {
+    let chunk_numbers = part_number.saturating_mul(CHUNKS_PER_PART)..u64::MAX;
+    let mut frames = Vec::new();
+    for (number, chunk) in chunk_numbers.zip(bytes.chunks(CHUNK_BYTES_MAX)) {
+        if checked_payload(number, chunk).is_none() {
+            return Err(SegmentError::Checksum.to_string());
+        }
+        frames.push(Frame::plain(number, bytes.slice_ref(chunk)));
+    }
+    if frames.is_empty() {
+        return Err(SegmentError::Checksum.to_string());
+    }
+    Ok(Object { tip: None, frames })
+}

@@ -1,0 +1,82 @@
+//! The answer to [`DESCRIBE_QUERY`], in which a cluster describes itself and its active module.
+//!
+//! The CLI needs these facts to route calls to partitions, to relay messages and to import data. It often has only the
+//! rights of a client, so it cannot ask the admin API. The node answers this query without running the module.
+
+use quorate_core::records::ActivationKind;
+use quorate_core::state::{Fault, StateView};
+use quorate_core::{query, stored_modules};
+use quorate_protocol::limits::COMMAND_BYTES_MAX;
+use quorate_protocol::v2::Outcome;
+use quorate_schema::{Place, Schema};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use crate::reserved::DESCRIBE_QUERY;
+use crate::reserved::{has_waiting_messages, stored_place};
+
+/// The payload of the answer, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Description {
+    /// The id of the cluster.
+    pub cluster: [u8; 16],
+    /// The hash of the active module.
+    pub module: [u8; 32],
+    /// The encoding of the module's payloads, such as `json`.
+    pub codec: String,
+    /// The types of the module's payloads, if the module has a schema.
+    pub schema: Option<Value>,
+    /// The position of the cluster in its service, if it has been given one.
+    pub place: Option<Place>,
+    /// True if messages to other services wait in the data, even if the active module knows nothing of them.
+    #[serde(default)]
+    pub waiting: bool,
+    /// The oldest comes first.
+    pub activations: Vec<DescribedActivation>,
+}
+
+/// A log entry from which a module has run.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DescribedActivation {
+    pub index: u64,
+    /// The replicated time of the entry, in microseconds.
+    pub time_us: u64,
+    /// True if the module replaced a different one, and deleted its data.
+    pub is_reinstall: bool,
+}
+
+impl Description {
+    /// Returns the answer to [`DESCRIBE_QUERY`]. Blocks.
+    pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome, Fault> {
+        let Some(active) = query::active_module(state)? else { return Ok(Outcome::NoModule) };
+        let activations = describe_activations(state)?;
+        let schema = Schema::stored(state, None)?;
+        let description = Self {
+            cluster,
+            module: active.hash.0,
+            codec: active.manifest.codec,
+            schema: schema.map(|schema| schema.document().clone()),
+            place: stored_place(state)?,
+            waiting: has_waiting_messages(state)?,
+            activations,
+        };
+        let payload = serde_json::to_vec(&description).expect("a description has JSON");
+        if payload.len() > COMMAND_BYTES_MAX {
+            return Ok(Outcome::TooLarge { bytes_max: COMMAND_BYTES_MAX as u32 });
+        }
+        Ok(Outcome::Success { payload })
+    }
+}
+
+fn describe_activations(state: &dyn StateView) -> Result<Vec<DescribedActivation>, Fault> {
+    let mut described = Vec::new();
+    for (index, activation) in stored_modules::activations(state)? {
+        described.push(DescribedActivation {
+            index,
+            time_us: activation.time_us,
+            is_reinstall: activation.kind == ActivationKind::Reinstall,
+        });
+    }
+    Ok(described)
+}

@@ -1,0 +1,90 @@
+//! The state that the task for live queries keeps about each subscriber and its queries.
+//!
+//! A query is *marked* if it must run: because it is new, or because a key that it has read has changed. A subscriber
+//! with a marked query is *queued*, and waits for its turn. The turn removes the marks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use quorate_core::module::ModuleHash;
+use quorate_core::read_set::ReadSet;
+use quorate_runtime::drive::Instant;
+
+use super::{Hash, Mailbox, Progress, Reservation, Share};
+use crate::module_queries::Asker;
+
+/// One subscription, or a *group* of visitors' subscriptions with equal queries.
+pub(super) struct Subscriber {
+    pub(super) asker: Asker,
+    pub(super) share: Share,
+    /// The module for which the payloads were encoded.
+    pub(super) module: ModuleHash,
+    /// The hash that the subscriptions of a group have in common. `None` for clients and users.
+    pub(super) group: Option<Hash>,
+    pub(super) queries: Vec<Query>,
+    /// By the id of their subscription.
+    pub(super) mailboxes: BTreeMap<u64, Arc<Mailbox>>,
+    pub(super) is_queued: bool,
+}
+
+pub(super) struct Query {
+    /// The subscriber's number for the query.
+    pub(super) number: usize,
+    pub(super) payload: Vec<u8>,
+    /// Hash of the sender and the payload. Queries with the same identity run only once in a round.
+    pub(super) identity: Hash,
+    pub(super) is_marked: bool,
+    /// The ranges of keys that the last run has read.
+    pub(super) reads: Arc<ReadSet>,
+    pub(super) reads_memory: Option<Reservation>,
+    /// The hash of the last answer. `None` before the first run.
+    pub(super) answer_hash: Option<Hash>,
+}
+
+impl Subscriber {
+    pub(super) fn mark_all(&mut self) {
+        for query in &mut self.queries {
+            query.is_marked = true;
+        }
+    }
+
+    /// Puts the subscriber's `id` at the end of the queue, unless it is queued already.
+    pub(super) fn enqueue(&mut self, id: u64, queue: &mut VecDeque<u64>, now: Instant) {
+        if self.is_queued {
+            return;
+        }
+        self.is_queued = true;
+        for mailbox in self.mailboxes.values() {
+            mailbox.content.lock().progress = Progress::Waiting(now);
+        }
+        queue.push_back(id);
+    }
+}
+
+impl Query {
+    pub(super) fn new(number: usize, asker: &Asker, payload: Vec<u8>) -> Self {
+        Self {
+            number,
+            identity: identity_of(asker, &payload),
+            payload,
+            is_marked: true,
+            reads: Arc::default(),
+            reads_memory: None,
+            answer_hash: None,
+        }
+    }
+}
+
+fn identity_of(asker: &Asker, payload: &[u8]) -> Hash {
+    let (tag, name) = match asker {
+        Asker::Client(name) => (0, name.as_deref().unwrap_or_default()),
+        Asker::User(user) => (1, &**user),
+        Asker::Visitor => (2, ""),
+    };
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&[tag]);
+    hasher.update(&name.len().to_le_bytes());
+    hasher.update(name.as_bytes());
+    hasher.update(payload);
+    hasher.finalize().into()
+}

@@ -1,0 +1,198 @@
+//! The turn of one subscriber within a round of live queries: run its marked queries, and deliver the answers that
+//! have changed. `rounds.rs` decides whose turn it is.
+//!
+//! A turn delivers nothing unless all marked queries have run. So the answers of a subscriber always belong to one
+//! view of the data.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::module::Trap;
+use quorate_core::read_set::ReadSet;
+use quorate_protocol::v2::Outcome;
+use quorate_runtime::drive::Instant;
+use tokio::sync::{OnceCell, mpsc};
+
+use super::range_index::RangeIndex;
+use super::shares::TOO_SLOW_BACKOFF;
+use super::subscribers::{Query, Subscriber};
+use super::{Answer, End, Hash, LiveQueryDeps, Mailbox, Progress, Shared, Update};
+use crate::module_queries::QueryBatch;
+
+/// After this time a turn begins no further query, and counts as too slow.
+const TURN_TIME_MAX: Duration = Duration::from_secs(2);
+/// Memory for a range of keys and its entry in the [`RangeIndex`], not counting the keys themselves.
+const RANGE_BYTES: usize = 128;
+
+/// The reason why a turn has no answers.
+pub(super) enum Obstacle {
+    /// The engine has no instance to spare.
+    Busy,
+    TooSlow,
+    End(End),
+}
+
+const NO_MEMORY: Obstacle = Obstacle::End(End::NoMemory);
+
+/// The result of a query in one round. Equal queries of other subscribers share it.
+#[derive(Clone)]
+pub(super) struct Run {
+    answer: Arc<Answer>,
+    answer_hash: Hash,
+    reads: Arc<ReadSet>,
+}
+
+/// The state that all turns of a round share. They see the same view of the data.
+pub(super) struct Round<'a> {
+    pub(super) deps: &'a LiveQueryDeps,
+    pub(super) shared: &'a Shared,
+    /// Takes the mailboxes whose subscribers must be woken.
+    pub(super) to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
+    /// The log index of the view.
+    pub(super) index: u64,
+    pub(super) batch: QueryBatch<'a>,
+    /// The queries that have run so far, by their identity.
+    pub(super) runs: BTreeMap<Hash, Run>,
+}
+
+impl Round<'_> {
+    /// Gives the subscriber `id` its turn. Blocks.
+    ///
+    /// Updates `read_ranges` with the keys that the queries have read. `too_slow` has the identities of the queries
+    /// that may not run now. A query that reaches its deadline is added there, with the end of its backoff.
+    pub(super) fn take_turn(
+        &mut self,
+        id: u64,
+        subscriber: &mut Subscriber,
+        read_ranges: &mut RangeIndex,
+        too_slow: &mut BTreeMap<Hash, Instant>,
+    ) -> Result<(), Obstacle> {
+        let runs = self.run_marked(subscriber, too_slow)?;
+        let mut all_answers = Vec::with_capacity(runs.len());
+        let mut changed_answers = Vec::new();
+        for (position, Run { answer, answer_hash, reads }) in runs {
+            let query = &mut subscriber.queries[position];
+            query.is_marked = false;
+            if query.reads != reads {
+                // Release the old memory first, so that it does not count against the new reservation.
+                query.reads_memory = None;
+                let memory = self.shared.memory.reserve(&subscriber.share, bytes_of(&reads), 1);
+                query.reads_memory = Some(memory.ok_or(NO_MEMORY)?);
+                read_ranges.remove((id, position), &query.reads);
+                read_ranges.insert((id, position), &reads);
+                query.reads = reads;
+            }
+            let is_unchanged = query.answer_hash == Some(answer_hash);
+            query.answer_hash = Some(answer_hash);
+            if is_unchanged {
+                self.deps.metrics.live_query_equal_answers.inc();
+            } else if answer.memory.is_some() {
+                changed_answers.push((query.number, Arc::clone(&answer)));
+            } else {
+                return Err(NO_MEMORY);
+            }
+            all_answers.push((query.number, answer));
+        }
+        subscriber.is_queued = false;
+        for mailbox in subscriber.mailboxes.values() {
+            self.deliver(mailbox, &all_answers, &changed_answers);
+        }
+        Ok(())
+    }
+
+    /// Returns a run for each marked query, with the position of the query in the subscriber.
+    fn run_marked(
+        &mut self,
+        subscriber: &Subscriber,
+        too_slow: &mut BTreeMap<Hash, Instant>,
+    ) -> Result<Vec<(usize, Run)>, Obstacle> {
+        let module = self.batch.module().ok_or(Obstacle::Busy)?;
+        if module != subscriber.module {
+            return Err(Obstacle::End(End::ModuleChanged));
+        }
+        let driver = &self.deps.driver;
+        let deadline = driver.now() + TURN_TIME_MAX;
+        let mut runs = Vec::new();
+        for (position, query) in subscriber.queries.iter().enumerate() {
+            if !query.is_marked {
+                continue;
+            }
+            if driver.now() > deadline || too_slow.contains_key(&query.identity) {
+                return Err(Obstacle::TooSlow);
+            }
+            let run = self.run(subscriber, query);
+            if matches!(run, Err(Obstacle::TooSlow)) {
+                too_slow.insert(query.identity, driver.now() + TOO_SLOW_BACKOFF);
+            }
+            runs.push((position, run?));
+        }
+        Ok(runs)
+    }
+
+    /// Runs a query, unless an equal one has already run in this round.
+    fn run(&mut self, subscriber: &Subscriber, query: &Query) -> Result<Run, Obstacle> {
+        if let Some(run) = self.runs.get(&query.identity) {
+            return Ok(run.clone());
+        }
+        self.deps.metrics.live_query_runs.inc();
+        let outcome = self.batch.answer(None, &subscriber.asker, &query.payload);
+        let reads = Arc::new(self.batch.take_reads());
+        let (tag, code, payload) = match &outcome {
+            Outcome::Success { payload } => (0, 0, &payload[..]),
+            Outcome::ApplicationError { code, payload } => (1, *code, &payload[..]),
+            Outcome::Trapped { code } if *code == Trap::Deadline as u8 => {
+                return Err(Obstacle::TooSlow);
+            }
+            Outcome::Trapped { code } => (2, u32::from(*code), &[][..]),
+            _ => return Err(Obstacle::Busy),
+        };
+        let answer_hash = hash_answer(tag, code, payload);
+        let memory = self.shared.memory.reserve(&subscriber.share, payload.len(), 1);
+        let answer = Arc::new(Answer { outcome, json: OnceCell::new(), memory });
+        let run = Run { answer, answer_hash, reads };
+        self.runs.insert(query.identity, run.clone());
+        Ok(run)
+    }
+
+    /// Puts answers into a mailbox, each with the number of its query. A new mailbox gets all answers, and any other
+    /// gets only those that have changed.
+    fn deliver(
+        &self,
+        mailbox: &Arc<Mailbox>,
+        all_answers: &[(usize, Arc<Answer>)],
+        changed_answers: &[(usize, Arc<Answer>)],
+    ) {
+        let mut content = mailbox.content.lock();
+        content.progress = Progress::Current;
+        let is_first_update = !content.has_had_update;
+        content.has_had_update = true;
+        if !is_first_update && changed_answers.is_empty() {
+            return;
+        }
+        // If the mailbox still has an update, its subscriber is already being woken.
+        if content.update.is_none() {
+            let _ = self.to_wake.send(Arc::clone(mailbox));
+        }
+        let answers = if is_first_update { all_answers } else { changed_answers };
+        let update = content
+            .update
+            .get_or_insert_with(|| Update { index: self.index, answers: BTreeMap::new() });
+        update.index = self.index;
+        update.answers.extend(answers.iter().cloned());
+    }
+}
+
+/// `tag` tells a success, an application error and a trap apart.
+fn hash_answer(tag: u8, code: u32, payload: &[u8]) -> Hash {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&[tag]);
+    hasher.update(&code.to_le_bytes());
+    hasher.update(payload);
+    hasher.finalize().into()
+}
+
+/// Estimates the memory for a read set. The start of a range counts twice, because the index keeps a prefix of it.
+fn bytes_of(reads: &ReadSet) -> usize {
+    reads.ranges().iter().map(|(start, end)| RANGE_BYTES + 2 * start.len() + end.len()).sum()
+}

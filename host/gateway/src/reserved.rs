@@ -1,0 +1,75 @@
+//! The keys, queries and capabilities that Quorate reserves for itself, as far as the gateway knows them.
+//!
+//! Partitions, messages between services and typed jobs are features of the *library* with which a module is built
+//! (`guest-sdk`, `guest-js`). The library stores their state among the module's data, under keys that begin with
+//! `quorate.`. To `core`, these are ordinary data. The gateway reads a few of them, so the names here must match those
+//! in both libraries.
+//!
+//! The gateway also intercepts two queries of clients, which never reach the module:
+//!
+//! | payload | answered in |
+//! |---|---|
+//! | `{"quorate.describe":null}` | `description.rs` |
+//! | `{"quorate.after":INDEX}` | `waiting_queries.rs` |
+
+use quorate_core::context::MODULE_DATA;
+use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_schema::Place;
+
+/// The key of the module's data under which the library stores the [`Place`] of the cluster.
+pub const PLACE_KEY: &[u8] = b"quorate.place\0";
+/// The collection in which the library keeps messages until a relay has delivered them.
+const MESSAGE_QUEUE: &[u8] = b"quorate.queue";
+/// The problem to report if messages are queued, but the active module cannot send them. A rollback can cause this.
+pub const STRANDED: &str =
+    "messages wait, but the active module has no outbox: deploy the one that sent them";
+
+/// The session of a worker for typed jobs has this capability.
+pub(crate) const WORKER_CAPABILITY: &str = "work-on";
+
+/// The query that a node answers itself, with a [`Description`](crate::description::Description).
+pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
+const AFTER_QUERY_PREFIX: &[u8] = br#"{"quorate.after":"#;
+const RESERVED_QUERY_PREFIX: &[u8] = br#"{"quorate."#;
+
+/// Returns true for a query that Quorate's own programs send, such as a relay or the CLI.
+pub(crate) fn is_reserved_query(payload: &[u8]) -> bool {
+    payload.starts_with(RESERVED_QUERY_PREFIX)
+}
+
+/// Returns the log index in the query `{"quorate.after":INDEX}`, or `None` for any other payload.
+pub(crate) fn index_in_after_query(payload: &[u8]) -> Option<u64> {
+    let digits = payload.strip_prefix(AFTER_QUERY_PREFIX)?.strip_suffix(b"}")?;
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+/// Returns the place that the library has stored.
+///
+/// A module without the library may write anything under the key. Such a value counts as no place.
+pub fn stored_place(state: &dyn StateView) -> Result<Option<Place>, Fault> {
+    let key = [&[MODULE_DATA], PLACE_KEY].concat();
+    let Some(value) = state.get(&key)? else { return Ok(None) };
+    Ok(serde_json::from_slice(&value).ok())
+}
+
+/// Returns true if a message waits for its delivery. Blocks.
+pub(crate) fn has_waiting_messages(state: &dyn StateView) -> Result<bool, Fault> {
+    let mut is_found = false;
+    scan_collection(state, MESSAGE_QUEUE, |_| {
+        is_found = true;
+        Visit::Stop
+    })?;
+    Ok(is_found)
+}
+
+/// Visits the values of one of the library's collections, in the order of their keys. Blocks.
+pub fn scan_collection(
+    state: &dyn StateView,
+    name: &[u8],
+    mut visit: impl FnMut(&[u8]) -> Visit,
+) -> Result<(), Fault> {
+    // Each key of a collection begins with the collection's name and a zero byte.
+    let start = [&[MODULE_DATA], name, &[0]].concat();
+    let end = [&[MODULE_DATA], name, &[1]].concat();
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, value| visit(value))
+}

@@ -1,0 +1,155 @@
+//! The steps that every request of the API goes through, whatever its path:
+//!
+//! 1. Refuse web pages that the operator has not allowed, and answer the CORS preflight of the others.
+//! 2. Identify the sender (`credentials.rs`).
+//! 3. Take the permits of the request, and receive its body (`body.rs`).
+//! 4. Run the code of its route (`routes.rs`). Steps 3 and 4 share a time limit.
+//! 5. Complete the response, and count it in the metrics.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+
+use crate::api::{Api, ApiOptions};
+use crate::body::{discard_body, receive_body};
+use crate::credentials::Credentials;
+use crate::idempotency_key::KEY_HEADER;
+use crate::limits::{RequestPermits, SenderPermit};
+use crate::problem::{Applied, EarlierSender, Problem};
+use crate::routes::{self, Route};
+use crate::sender::Sender;
+use crate::server::{ConnectionPermit, Handler, REQUEST_TIME_MAX};
+use crate::users::Use;
+use crate::{cors, sequences};
+
+/// Once the node stops, a request has at most this much time left. The server waits a little longer.
+pub(crate) const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
+
+impl<Peer: Sync> Handler<Peer> for Arc<Api> {
+    async fn handle(
+        &self,
+        request: Request<Incoming>,
+        _: &Peer,
+        connection: &ConnectionPermit,
+    ) -> Response {
+        let began = self.driver.now();
+        let (head, body) = request.into_parts();
+        let mut body = Body::new(body).into_data_stream();
+        let route = Route::named_by(head.uri.path());
+        let mut response = check_and_serve(self, &head, &mut body, connection).await;
+        if !response.status().is_success() {
+            Box::pin(discard_body(self, body)).await;
+        }
+        consider_earlier_attempts(route, &head.headers, &mut response);
+        if matches!(route, Some(Route::Call | Route::Calls)) && self.has_sequences() {
+            response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
+        }
+        self.count_request(route, response.status(), began);
+        response
+    }
+}
+
+/// Serves a request, unless it comes from a web page that is not allowed, or has a wrong token.
+async fn check_and_serve(
+    api: &Arc<Api>,
+    head: &Parts,
+    body: &mut BodyDataStream,
+    connection: &ConnectionPermit,
+) -> Response {
+    let ApiOptions { own_name, origins, .. } = &api.options;
+    let credentials = Credentials::read(api, &head.headers);
+    if let Err(problem) =
+        cors::check_page(&head.headers, credentials.has_own_token(), own_name, origins)
+    {
+        return problem.into_response();
+    }
+    let has_renewable_token = credentials.has_renewable_token();
+    let origin = head.headers.get(header::ORIGIN);
+    let is_preflight = origin.is_some() && head.method == Method::OPTIONS;
+    let mut response = if is_preflight {
+        cors::preflight()
+    } else {
+        match credentials.identify(api).await {
+            Ok(sender) => {
+                let result = tokio::select! {
+                    biased;
+                    result = admit_and_dispatch(api, &sender, head, body, connection) => result,
+                    () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
+                };
+                result.map_err(|problem| sender.visible(problem)).into_response()
+            }
+            Err(problem) => problem.into_response(),
+        }
+    };
+    if has_renewable_token && response.status() == StatusCode::UNAUTHORIZED {
+        // Libraries renew their token at this error (RFC 6750, section 3.1).
+        let challenge = HeaderValue::from_static(r#"Bearer error="invalid_token""#);
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    if let Some(origin) = origin {
+        cors::allow(origin.clone(), &mut response);
+    }
+    response
+}
+
+/// Receives the body, and passes the request to its route. Fails if the sender or the node is at a limit.
+async fn admit_and_dispatch(
+    api: &Arc<Api>,
+    sender: &Sender,
+    head: &Parts,
+    body: &mut BodyDataStream,
+    connection: &ConnectionPermit,
+) -> Result<Response, Problem> {
+    let mut permits = take_permits(api, sender)?;
+    let body = receive_body(api, sender, body, &mut permits).await?;
+    // The connection becomes busy only now, because a client that holds its body back counts as silent. Also, closing a
+    // connection with unread bytes can destroy the response.
+    if !connection.begin_request() {
+        let title = "the node has too many connections";
+        let detail = format!("this node has {} busy connections already", api.limits().busy());
+        return Err(api.refuse_at_limit("too-many-connections", title, &detail));
+    }
+    routes::dispatch(api, sender, head, &body, permits).await
+}
+
+/// Counts a request among the running ones of its user, or of all visitors. Clients have no such limit.
+fn take_permits(api: &Api, sender: &Sender) -> Result<RequestPermits, Problem> {
+    let of_sender = match sender {
+        Sender::Client(_) => SenderPermit::Client,
+        Sender::User(user) => {
+            SenderPermit::User { _permit: api.users.quotas.take(user, Use::Request)? }
+        }
+        Sender::Visitor(visitors) => SenderPermit::Visitor { _permit: visitors.take_request(api)? },
+    };
+    Ok(RequestPermits { body_memory: None, _of_sender: of_sender })
+}
+
+fn took_too_long() -> Problem {
+    let title = "the request took too long";
+    let detail = "if it was a command, it may have been applied";
+    Problem::new(StatusCode::GATEWAY_TIMEOUT, "timeout", title, detail).applied(Applied::Unknown)
+}
+
+/// Corrects the field `applied` in a problem, if the request may be the repeat of one that has taken effect.
+fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response: &mut Response) {
+    let Some(problem) = response.extensions_mut().remove::<Problem>() else { return };
+    let earlier_sender = EarlierSender::of(headers);
+    let may_be_repeat = match route {
+        Some(Route::Call) => headers.contains_key(KEY_HEADER),
+        // This problem refuses the batch as a whole. A browser or proxy may have had it accepted before.
+        Some(Route::Calls) => {
+            earlier_sender == EarlierSender::Intermediary && problem.is_transient()
+        }
+        _ => false,
+    };
+    if may_be_repeat {
+        let problem = problem.after_earlier_attempts(earlier_sender);
+        *response.body_mut() = problem.into_response().into_body();
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
+}

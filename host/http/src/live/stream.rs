@@ -1,0 +1,290 @@
+//! The body of a response of `/v1/live`: server-sent events with the answers that have changed.
+//!
+//! ```text
+//! id: 42                                                     the log index of the answers
+//! data: {"a":{"answer":7},"b":{"problem":{...}}}             by the label of their query
+//!
+//! : index 57                                                 a keep-alive: nothing has changed up to here
+//!
+//! event: end                                                 the last event, with the reason
+//! data: {...}
+//! ```
+//!
+//! The stream must never let its reader trust old answers. So it ends if the node is cut off or overloaded. It also
+//! ends if the reader loses its rights, or if the node stops. After a deployment, it subscribes again by itself.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use quorate_core::records::half_hash;
+use quorate_gateway::live_queries::{
+    Answer, AnswerJson, End, Reservation, Share, Subscription, Update,
+};
+use quorate_runtime::drive::Instant;
+use tokio::sync::watch;
+
+use super::queries::{Query, Refusal, Subscribed, subscribe};
+use super::{LivePermits, no_memory, reserve_memory, too_many};
+use crate::api::{Api, CUT_OFF, StartedApi};
+use crate::outcomes::answer_json;
+use crate::problem::Problem;
+use crate::sender::Sender;
+
+/// A silent stream gets a comment after this time. Clients expect one within five seconds.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
+/// A stream ends if its queries have waited this long for their run.
+const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(super) struct LiveStream {
+    api: Arc<Api>,
+    sender: Sender,
+    share: Share,
+    queries: Vec<Query>,
+    subscription: Subscription,
+    /// These go out with the first answers of the subscription.
+    refusals: Vec<Refusal>,
+    /// The newest log index that the reader was told. 0 before the first event.
+    index: u64,
+    clients_changed: watch::Receiver<()>,
+    /// The memory of the event that is being written to the connection.
+    event_memory: Option<Reservation>,
+    _permits: LivePermits,
+    _query_memory: Reservation,
+}
+
+/// The answer or problem of one query.
+struct QueryResult<'a> {
+    /// The position of the query in the stream.
+    position: usize,
+    json: &'a AnswerJson,
+}
+
+impl LiveStream {
+    pub(super) fn new(
+        api: Arc<Api>,
+        sender: Sender,
+        share: Share,
+        queries: Vec<Query>,
+        subscribed: Subscribed,
+        permits: LivePermits,
+        query_memory: Reservation,
+    ) -> Self {
+        Self {
+            clients_changed: api.clients_changed(),
+            api,
+            sender,
+            share,
+            queries,
+            subscription: subscribed.subscription,
+            refusals: subscribed.refusals,
+            index: 0,
+            event_memory: None,
+            _permits: permits,
+            _query_memory: query_memory,
+        }
+    }
+
+    pub(super) fn into_body(self) -> Body {
+        // The state becomes `None` with the last event.
+        let events = futures::stream::unfold(Some(Box::new(self)), async |stream| {
+            let mut stream = stream?;
+            let (event, rest) = match stream.next().await {
+                Ok(event) => (event, Some(stream)),
+                Err(problem) => {
+                    (format!("event: end\ndata: {}\n\n", stream.json_of(problem)), None)
+                }
+            };
+            Some((Ok::<_, Infallible>(event), rest))
+        });
+        Body::from_stream(events)
+    }
+
+    /// Returns the next event or keep-alive. Fails if the stream must end.
+    async fn next(&mut self) -> Result<String, Problem> {
+        // The connection has taken the previous event.
+        self.event_memory = None;
+        let api = Arc::clone(&self.api);
+        let keep_alive_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
+        let mut stopping = api.stopping();
+        loop {
+            let check_again_at = self.check_may_continue()?;
+            let wake_at = check_again_at.min(keep_alive_at);
+            let news = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => return Err(api.gave_up("it ends its streams")),
+                Ok(()) = self.clients_changed.changed() => {
+                    // Waiting has marked the change as seen, but the check below must still see it.
+                    self.clients_changed.mark_changed();
+                    None
+                }
+                news = self.subscription.next() => Some(news),
+                () = tokio::time::sleep_until(wake_at) => None,
+            };
+            self.check_may_continue()?;
+            // Boxed, so that this future stays small. Thousands of idle streams wait in it.
+            if let Some(news) = news
+                && let Some(event) = Box::pin(self.handle(news)).await?
+            {
+                return Ok(event);
+            }
+            if api.driver.now() >= keep_alive_at {
+                return Ok(self.keep_alive());
+            }
+        }
+    }
+
+    /// Fails if the reader must get no more answers. Otherwise returns the time at which to check again.
+    fn check_may_continue(&mut self) -> Result<Instant, Problem> {
+        let api = &self.api;
+        let now = api.driver.now();
+        let cut_off_at = api.started()?.cluster.live_queries.cut_off_at();
+        if now >= cut_off_at {
+            return Err(Problem::unavailable(CUT_OFF));
+        }
+        if self.subscription.waiting_since().is_some_and(|since| now >= since + WAITING_TIME_MAX) {
+            let detail = "the queries of this stream have waited too long for their run";
+            return Err(too_many(api, detail));
+        }
+        let have_clients_changed = self.clients_changed.borrow_and_update().has_changed();
+        match &self.sender {
+            Sender::User(user) => {
+                let valid_for_us = user.expires_us.saturating_sub(api.driver.wall_us());
+                if valid_for_us == 0 {
+                    return Err(Problem::unauthorized("the token has expired"));
+                }
+                let check_in = Duration::from_micros(valid_for_us).min(KEEP_ALIVE_INTERVAL);
+                Ok(cut_off_at.min(now + check_in))
+            }
+            Sender::Client(client) if have_clients_changed && !api.is_current(client) => {
+                Err(Problem::unauthorized("the rights of the client have changed"))
+            }
+            Sender::Client(_) | Sender::Visitor(_) => Ok(cut_off_at),
+        }
+    }
+
+    /// Returns a comment. After the first event, it has the log index up to which the answers are still valid.
+    fn keep_alive(&mut self) -> String {
+        if self.index == 0 {
+            return ":\n\n".to_owned();
+        }
+        if let Some(index) = self.subscription.unchanged_until() {
+            self.index = self.index.max(index);
+        }
+        format!(": index {}\n\n", self.index)
+    }
+
+    /// Returns the event for the news of the subscription, or `None` if the reader need not hear of it.
+    async fn handle(&mut self, news: Result<Update, End>) -> Result<Option<String>, Problem> {
+        match news {
+            Ok(update) => self.event_for(update).await,
+            Err(End::ModuleChanged) => {
+                let subscribed =
+                    subscribe(&self.api, &self.sender, &self.share, &self.queries).await?;
+                self.subscription = subscribed.subscription;
+                self.refusals = subscribed.refusals;
+                Ok(None)
+            }
+            Err(End::NoMemory) => Err(no_memory(&self.api)),
+            // Keep this slug: by it, generated clients since release 0.1.3 know to search for the query that is at
+            // fault.
+            Err(End::TooSlow) => Err(Problem::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "too-slow",
+                "the queries take too long",
+                "the queries of this stream have needed more than two seconds, twice in a minute",
+            )),
+        }
+    }
+
+    /// Returns `None` if the reader already has all answers of the update.
+    async fn event_for(&mut self, update: Update) -> Result<Option<String>, Problem> {
+        let Update { index, answers } = update;
+        let api = Arc::clone(&self.api);
+        let started = api.started()?;
+        let mut refusals = Vec::new();
+        for Refusal { position, problem } in std::mem::take(&mut self.refusals) {
+            refusals.push((position, with_hash(Err(self.json_of(problem)))));
+        }
+        let mut results = Vec::new();
+        for (position, json) in &refusals {
+            results.push(QueryResult { position: *position, json });
+        }
+        for (position, answer) in &answers {
+            let json = answer.json.get_or_init(|| self.convert(started, index, answer)).await;
+            results.push(QueryResult { position: *position, json });
+        }
+        // Send only the results that differ from those which the reader has. After a new subscription, many do not.
+        results.retain(|result| {
+            let query = &mut self.queries[result.position];
+            let is_new = query.sent_hash != Some(result.json.hash);
+            query.sent_hash = Some(result.json.hash);
+            is_new
+        });
+        self.index = index;
+        if results.is_empty() {
+            return Ok(None);
+        }
+        self.write_event(index, &results).map(Some)
+    }
+
+    /// Converts an answer over the data at `index` to JSON.
+    async fn convert(&self, api: &StartedApi, index: u64, answer: &Answer) -> AnswerJson {
+        // Visitors have a limit of their own, in `answer_json`.
+        let _conversion_permit = match self.sender.visitors() {
+            Some(_) => None,
+            None => Some(api.streams.conversions.acquire().await),
+        };
+        match answer_json(&api.cluster, &self.sender, index, answer.outcome.clone()).await {
+            Ok(json) => with_hash(Ok(on_one_line(&json))),
+            Err(problem) => with_hash(Err(self.json_of(problem))),
+        }
+    }
+
+    fn write_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
+        let mut pieces: Vec<&str> = Vec::new();
+        for result in results {
+            let label = self.queries[result.position].label.as_deref();
+            match (label, &result.json.text) {
+                // Labelled results are the fields of one object. Each field begins with a comma.
+                (Some(label), Ok(json)) => {
+                    pieces.extend([",", label, r#":{"answer":"#, json.as_str(), "}"])
+                }
+                (Some(label), Err(json)) => {
+                    pieces.extend([",", label, r#":{"problem":"#, json.as_str(), "}"])
+                }
+                // The query in a path is the only one of its stream, and has the whole event to itself.
+                (None, Ok(json)) => pieces.extend(["data: ", json.as_str()]),
+                (None, Err(json)) => pieces.extend(["event: problem\ndata: ", json.as_str()]),
+            }
+        }
+        // Many queries can have the same large answer, so reserve the memory before copying it.
+        let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+        self.event_memory =
+            Some(reserve_memory(&self.api, &self.share, bytes, self.queries.len())?);
+        let text = pieces.concat();
+        match text.strip_prefix(',') {
+            Some(fields) => Ok(format!("id: {index}\ndata: {{{fields}}}\n\n")),
+            None => Ok(format!("id: {index}\n{text}\n\n")),
+        }
+    }
+
+    /// Returns a problem as the reader may see it.
+    fn json_of(&self, problem: Problem) -> String {
+        let problem = self.sender.visible(problem);
+        on_one_line(&serde_json::to_string(&problem).expect("a problem has JSON"))
+    }
+}
+
+/// In JSON, a line break is only white space. In an event, it would end the data.
+fn on_one_line(json: &str) -> String {
+    json.trim().replace(['\n', '\r'], " ")
+}
+
+fn with_hash(text: Result<String, String>) -> AnswerJson {
+    let (Ok(json) | Err(json)) = &text;
+    let hash = half_hash(json.as_bytes());
+    AnswerJson { text, hash }
+}

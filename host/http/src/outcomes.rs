@@ -1,0 +1,112 @@
+//! Turns the [`Outcome`] of a command or query, as the session protocol reports it, into a payload or a [`Problem`].
+
+use axum::http::StatusCode;
+use quorate_core::module::{PayloadKind, Trap};
+use quorate_core::user;
+use quorate_protocol::v2::Outcome;
+
+use crate::cluster::Cluster;
+use crate::problem::{Applied, Problem};
+use crate::sender::Sender;
+use crate::sequences;
+
+/// Returns the JSON of the answer to a query that has run over the data at the log entry `index`.
+pub(crate) async fn answer_json(
+    cluster: &Cluster,
+    sender: &Sender,
+    index: u64,
+    outcome: Outcome,
+) -> Result<String, Problem> {
+    let _conversion_permit = match sender.visitors() {
+        Some(visitors) => Some(visitors.conversions.acquire().await),
+        None => None,
+    };
+    let payload = payload_for(sender, cluster, outcome).await?;
+    cluster.decode(PayloadKind::Answer, payload, Some(index)).await.map_err(|error| {
+        let title = "the answer cannot be shown as JSON";
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "no-json", title, error)
+    })
+}
+
+/// Like [`payload_of`], but the sender may be a user. A module without the exports for users then counts as closed to
+/// them, and not as broken.
+pub(crate) async fn payload_for(
+    sender: &Sender,
+    cluster: &Cluster,
+    outcome: Outcome,
+) -> Result<Vec<u8>, Problem> {
+    let lacks_export = outcome == Outcome::Trapped { code: Trap::NoSuchExport as u8 };
+    if lacks_export && sender.user().is_some() {
+        return Err(Problem::closed_to_users());
+    }
+    payload_of(cluster, outcome).await
+}
+
+/// Returns the payload of a success, and the problem for any other outcome.
+pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u8>, Problem> {
+    let problem = match outcome {
+        Outcome::Success { payload } => return Ok(payload),
+        Outcome::ApplicationError { code, payload } => {
+            Box::pin(application_error(cluster, code, payload)).await
+        }
+        Outcome::Trapped { code } => {
+            let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
+            let detail = format!("{trap}; `quorate module logs` shows details");
+            let status = StatusCode::INTERNAL_SERVER_ERROR;
+            Problem::new(status, "module-trapped", "the module failed", detail)
+        }
+        Outcome::Conflict => {
+            let title = "the Idempotency-Key belongs to another command";
+            let detail = "use a new key for each command";
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "key-used", title, detail)
+        }
+        Outcome::Evicted => {
+            let title = "the command was applied before";
+            let detail = "its response was too large to be kept";
+            Problem::new(StatusCode::GONE, "response-not-kept", title, detail).applied(Applied::Yes)
+        }
+        Outcome::TooLarge { bytes_max } => {
+            Problem::too_large(format!("at most {bytes_max} bytes are allowed"))
+        }
+        Outcome::OutOfOrder { .. } => sequences::out_of_order(),
+        Outcome::Forgotten => sequences::forgotten(),
+        Outcome::NoSession => {
+            Problem::session_ended("it has expired or was closed, or the secret is wrong")
+        }
+        Outcome::Forbidden => Problem::not_allowed("the client has no right to do this"),
+        Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
+        Outcome::Overloaded { .. } => Problem::unavailable("the node is busy"),
+        Outcome::TooManyKeys { .. } => {
+            Problem::unavailable("the cluster has no room for more idempotency keys")
+        }
+        Outcome::DiskFull { .. } => {
+            let title = "the disks are nearly full";
+            let detail = "the cluster takes no command that needs more space; `quorate cluster status` \
+                          names the nodes";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "disk-full", title, detail)
+        }
+        other => {
+            let status = StatusCode::INTERNAL_SERVER_ERROR;
+            let title = "the cluster gave an unexpected answer";
+            Problem::new(status, "fault", title, format!("{other:?}")).applied(Applied::Unknown)
+        }
+    };
+    Err(problem)
+}
+
+/// Describes an error that the module itself has returned.
+async fn application_error(cluster: &Cluster, code: u32, payload: Vec<u8>) -> Problem {
+    let text = String::from_utf8_lossy(&payload).into_owned();
+    let detail: String = match cluster.decode(PayloadKind::Error, payload, None).await {
+        // The error of a Rust module is a JSON string, which is shown without its quotes. Other JSON stays as it is.
+        Ok(json) => serde_json::from_str(&json).unwrap_or(json),
+        Err(_) => text.clone(),
+    };
+    let problem = if code == user::FORBIDDEN {
+        Problem::forbidden(detail)
+    } else {
+        let title = "the module refused this";
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "application-error", title, detail)
+    };
+    problem.module_error(code, &text)
+}

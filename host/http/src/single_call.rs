@@ -1,0 +1,74 @@
+//! `/v1/call` and `/v1/query`: a request with a single command or query. Its response is the JSON of the module.
+
+use std::borrow::Cow;
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderName, HeaderValue, header};
+use axum::response::Response;
+
+use crate::api::Api;
+use crate::calls::{Answer, Call, CallKind, CommandOptions};
+use crate::idempotency_key::key_in;
+use crate::limits::RequestPermits;
+use crate::problem::Problem;
+use crate::routes::ApiRequest;
+use crate::session_header::SESSION_HEADER;
+
+/// The log index of the answer.
+const INDEX_HEADER: HeaderName = HeaderName::from_static("quorate-index");
+/// The name and version of the active module.
+const MODULE_HEADER: HeaderName = HeaderName::from_static("quorate-module");
+
+impl<'a> ApiRequest<'a> {
+    /// Reads a request for `/v1/call`.
+    pub(crate) fn to_command(&self) -> Call<'a> {
+        self.to_call(CallKind::Command(CommandOptions {
+            key: key_in(self.headers),
+            session: self.headers.get(SESSION_HEADER),
+            turn: None,
+        }))
+    }
+
+    /// Reads a request for `/v1/query`.
+    pub(crate) fn to_query(&self) -> Call<'a> {
+        self.to_call(CallKind::Query { params: self.params })
+    }
+
+    fn to_call(&self, kind: CallKind<'a>) -> Call<'a> {
+        Call { sender: self.sender, name: self.name.map(Cow::Borrowed), body: self.body, kind }
+    }
+}
+
+/// Returns the response to a successful call.
+pub(crate) fn respond(
+    api: &Api,
+    answer: Answer,
+    permits: RequestPermits,
+) -> Result<Response, Problem> {
+    let cluster = &api.started()?.cluster;
+    let Answer { index, mut json } = answer;
+    json.push('\n');
+    let body = Bytes::from_owner(UnsentJson { json, _permits: permits });
+    let mut response = Response::new(Body::from(body));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(INDEX_HEADER, index.into());
+    if let Some(module) = cluster.module_name_and_version()
+        && let Ok(module) = HeaderValue::try_from(module)
+    {
+        headers.insert(MODULE_HEADER, module);
+    }
+    Ok(response)
+}
+
+/// The body of a response. It holds the permits, so the request counts as running until the reader has taken the body.
+struct UnsentJson {
+    json: String,
+    _permits: RequestPermits,
+}
+
+impl AsRef<[u8]> for UnsentJson {
+    fn as_ref(&self) -> &[u8] {
+        self.json.as_bytes()
+    }
+}

@@ -1,0 +1,160 @@
+//! Sends the module's requests to a session as server-sent events, and acknowledges them to the cluster.
+//!
+//! A request is acknowledged as soon as its event is sent, or with `?ack=client` when the reader says so. The stream
+//! ends with its session, when the reader loses its rights, or when this node stops.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use futures::{Stream, StreamExt as _};
+use quorate_client::{Client, ServerRequest, ServerRequests};
+use quorate_core::module::PayloadKind;
+use quorate_protocol::v2::SessionClaim;
+use quorate_protocol::{RequestId, SessionId};
+use tokio::sync::watch;
+
+use crate::api::{Api, StartedApi};
+use crate::limits::StreamPermit;
+use crate::routes::UNBUFFERED;
+use crate::sender::ApiClient;
+use crate::session_header::parse_claim;
+
+/// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a stopping node keeps the connection of a session, unless its process ends first.
+const KEPT_AT_STOP: Duration = Duration::from_secs(30);
+
+/// Id of an event: `SESSION.SECRET.NUMBER`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EventId {
+    pub(super) claim: SessionClaim,
+    pub(super) request: RequestId,
+}
+
+impl EventId {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (claim, request) = text.rsplit_once('.')?;
+        let (session, secret) = claim.split_once('.')?;
+        let request = RequestId(request.parse().ok()?);
+        Some(Self { claim: parse_claim(session, secret)?, request })
+    }
+}
+
+/// The events of a session.
+pub(super) struct EventStream {
+    pub(super) api: Arc<Api>,
+    pub(super) client: ApiClient,
+    pub(super) clients_changed: watch::Receiver<()>,
+    pub(super) id: SessionId,
+    /// `None` if an event is acknowledged as soon as it is sent.
+    pub(super) acknowledgements: Option<watch::Receiver<RequestId>>,
+    /// Requests that the reader has not acknowledged.
+    pub(super) unacknowledged: VecDeque<ServerRequest>,
+    /// `SESSION.SECRET.`, with which each [`EventId`] begins.
+    pub(super) id_prefix: String,
+    /// The newest request that the reader had before this stream began.
+    pub(super) received: RequestId,
+    pub(super) requests: ServerRequests,
+    /// Keeps the session connected.
+    pub(super) session: Client,
+    pub(super) _permit: StreamPermit,
+}
+
+impl Drop for EventStream {
+    fn drop(&mut self) {
+        // Drop the receiver first: `remove_if_ended` looks for that.
+        let is_acknowledged_by_client = self.acknowledgements.take().is_some();
+        if !is_acknowledged_by_client {
+            return;
+        }
+        let Ok(started) = self.api.started() else { return };
+        started.streams.acknowledged.remove_if_ended(self.id);
+        if *self.api.stopping().borrow() {
+            // The reader may be a worker. The leader assumes that a worker has died if its connection closes, but here
+            // only this node stops. So keep the connection while the worker moves to a different node.
+            let session = self.session.clone();
+            self.api.driver.task(async move {
+                tokio::time::sleep(KEPT_AT_STOP).await;
+                drop(session);
+            });
+        }
+    }
+}
+
+impl EventStream {
+    /// Returns the response. With `needs_greeting`, its body begins at once, with an empty comment.
+    pub(super) fn into_sse(self, needs_greeting: bool) -> Response {
+        let greeting = if needs_greeting { Some(Ok(Event::default().comment(""))) } else { None };
+        let events = futures::stream::iter(greeting).chain(self.into_stream());
+        let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
+        (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response()
+    }
+
+    fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
+        futures::stream::unfold(self, async |mut stream| {
+            let mut stopping = stream.api.stopping();
+            let event = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => None,
+                event = stream.next() => event,
+            };
+            Some((Ok(event?), stream))
+        })
+    }
+
+    /// Returns `None` when the session ends, or when the reader has lost its rights.
+    async fn next(&mut self) -> Option<Event> {
+        let api = Arc::clone(&self.api);
+        let StartedApi { cluster, streams, .. } = api.started().ok()?;
+        while self.api.is_current(&self.client) {
+            let acknowledged = async {
+                match &mut self.acknowledgements {
+                    // An error means that another stream serves the session now.
+                    Some(up_to) => up_to.changed().await.ok().map(|()| *up_to.borrow_and_update()),
+                    None => std::future::pending().await,
+                }
+            };
+            let request = tokio::select! {
+                biased;
+                Ok(()) = self.clients_changed.changed() => continue,
+                up_to = acknowledged => {
+                    self.acknowledge(up_to?);
+                    continue;
+                }
+                request = self.requests.next() => request?,
+            };
+            if request.id <= self.received {
+                request.ack();
+                continue;
+            }
+            let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
+            let payload = request.payload.clone();
+            // The request may come from a module that this node has not activated yet.
+            if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
+                cluster.wait_until_applied(index).await;
+            }
+            let _conversion_permit = streams.conversions.acquire().await;
+            let event = match cluster.decode(PayloadKind::Request, payload, None).await {
+                Ok(json) => event.data(json),
+                Err(error) => event.event("error").data(error.to_string()),
+            };
+            if self.acknowledgements.is_some() {
+                self.unacknowledged.push_back(request);
+            } else {
+                request.ack();
+            }
+            return Some(event);
+        }
+        None
+    }
+
+    fn acknowledge(&mut self, up_to: RequestId) {
+        while let Some(request) = self.unacknowledged.pop_front_if(|request| request.id <= up_to) {
+            request.ack();
+        }
+    }
+}

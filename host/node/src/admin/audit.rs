@@ -1,0 +1,89 @@
+//! The audit log: one line in the node's log for each request that changes something, or that reads sensitive data.
+
+use std::net::SocketAddr;
+
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use quorate_admin_api::ErrorBody;
+use serde::Deserialize;
+
+use super::backup;
+
+/// Target of the lines in the log, for `log.filter`.
+const AUDIT: &str = "audit";
+
+/// The line for one request. It is written on drop, so that it exists even if the operator disconnects before the
+/// response. The change may still happen then.
+pub(super) struct AuditLine {
+    operator: String,
+    remote: SocketAddr,
+    method: Method,
+    path: String,
+    /// `ok`, the code of an error, or `no-answer`.
+    result: String,
+    /// The log entry that made the change.
+    index: Option<String>,
+    is_suppressed: bool,
+}
+
+/// The fields of a response that the audit log shows.
+#[derive(Default, Deserialize)]
+struct Outcome {
+    index: Option<String>,
+    error: Option<ErrorBody>,
+}
+
+impl AuditLine {
+    pub(super) fn new(operator: &str, remote: SocketAddr, request: &Request) -> Self {
+        Self {
+            operator: operator.to_owned(),
+            remote,
+            method: request.method().clone(),
+            path: request.uri().path().to_owned(),
+            result: "no-answer".to_owned(),
+            index: None,
+            is_suppressed: false,
+        }
+    }
+
+    /// Writes the line with the outcome of `response`, and returns the response unchanged.
+    pub(super) async fn finish(mut self, response: Response) -> Response {
+        let (parts, body) = response.into_parts();
+        self.is_suppressed = self.is_noise(parts.status);
+        // These responses are in memory already.
+        let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+        let outcome: Outcome = serde_json::from_slice(&body).unwrap_or_default();
+        self.index = outcome.index;
+        self.result = match outcome.error {
+            Some(error) => error.code,
+            None if parts.status.is_success() => "ok".to_owned(),
+            None => parts.status.as_str().to_owned(),
+        };
+        Response::from_parts(parts, body.into())
+    }
+
+    /// Returns true for a request without an effect, whose lines could flood the log.
+    fn is_noise(&self, status: StatusCode) -> bool {
+        // Strangers can send such requests to `listen.health`.
+        let has_no_route =
+            [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED].contains(&status);
+        // A backup asks every few seconds, even if there are no new entries.
+        let is_empty_log_read = self.path == "/v1/log"
+            && [StatusCode::NO_CONTENT, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+        let is_backup_report = self.path == backup::PATH && status.is_success();
+        has_no_route || is_empty_log_read || is_backup_report
+    }
+}
+
+impl Drop for AuditLine {
+    fn drop(&mut self) {
+        if self.is_suppressed {
+            return;
+        }
+        let Self { operator: name, remote, method, path, result, index, .. } = &*self;
+        let index = index.as_deref();
+        tracing::info!(target: AUDIT, name, %remote, %method, path, result, index, "request");
+    }
+}

@@ -1,0 +1,169 @@
+//! `/readyz`: tells load balancers and orchestrators whether this node can serve.
+//!
+//! The format is that of etcd and Kubernetes: a list of named checks, each on a line such as `[+]leader ok`.
+
+use axum::http::StatusCode;
+use quorate_admin_api::{Health, Status};
+use quorate_core::{levels, query};
+
+use super::request::Params;
+use super::state::{Admin, AdminState};
+use crate::raft_group::RaftGroup;
+
+/// A node that has more committed entries than this to apply is not ready.
+const APPLY_LAG_MAX: u64 = 1024;
+/// This check cannot be excluded, because it is the only check of a starting node.
+const LEADER_CHECK: &str = "leader";
+
+/// A condition that must hold for the node to serve.
+struct Check {
+    name: &'static str,
+    /// A single line. `None` if the check succeeded.
+    failure: Option<String>,
+}
+
+impl Check {
+    fn new(name: &'static str, failure: Option<&str>) -> Self {
+        Self { name, failure: failure.map(|failure| failure.replace('\n', " ")) }
+    }
+}
+
+/// Each parameter `exclude` names a check that does not count. `verbose` lists all checks, and adds warnings.
+pub(super) async fn readyz(
+    admin: Admin,
+    Params(params): Params<Vec<(String, String)>>,
+) -> (StatusCode, String) {
+    let is_verbose = params.iter().any(|(name, _)| name == "verbose");
+    let is_excluded =
+        |check: &str| params.iter().any(|(name, value)| name == "exclude" && value == check);
+    let mut checks = run_checks(&admin).await;
+    checks.retain(|check| check.name == LEADER_CHECK || !is_excluded(check.name));
+    let (status_code, mut text) = readiness(&checks, is_verbose);
+    if is_verbose {
+        text.insert_str(0, &warning_lines(admin.status()));
+    }
+    (status_code, text)
+}
+
+/// Returns the response. It lists the checks if one has failed, or if `is_verbose`.
+fn readiness(checks: &[Check], is_verbose: bool) -> (StatusCode, String) {
+    let is_ready = checks.iter().all(|check| check.failure.is_none());
+    let mut text = String::new();
+    if is_verbose || !is_ready {
+        for Check { name, failure } in checks {
+            let line = match failure {
+                None => format!("[+]{name} ok\n"),
+                Some(failure) => format!("[-]{name} failed: {failure}\n"),
+            };
+            text.push_str(&line);
+        }
+    }
+    if is_ready {
+        (StatusCode::OK, text + "ok\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, text + "not ready\n")
+    }
+}
+
+/// Returns a line for each problem that needs attention, but leaves the node ready.
+fn warning_lines(status: Status) -> String {
+    let warnings = [status.certificate, status.identity, status.users, status.other_cluster];
+    let mut text = String::new();
+    for warning in warnings.into_iter().flatten() {
+        text += &format!("[!]{}\n", warning.replace('\n', " "));
+    }
+    text
+}
+
+async fn run_checks(admin: &AdminState) -> Vec<Check> {
+    let Some(group) = admin.started() else {
+        return vec![Check::new(LEADER_CHECK, Health::starting().problem.as_deref())];
+    };
+    let status = admin.status();
+
+    // The health verdict has one problem. It fails the first of these two checks unless the node has a leader.
+    let problem = status.health.as_ref().and_then(|health| health.problem.as_deref());
+    let mut leader_failure = None;
+    let mut new_clients_failure = None;
+    if status.leader.is_some() {
+        new_clients_failure = problem;
+    } else {
+        leader_failure = problem;
+    }
+    if leader_failure.is_none() && group.leads_without_serving() {
+        leader_failure = Some("the node leads, but does not serve clients yet");
+    }
+
+    let read_failure = linearizable_read_failure(group, &status).await;
+    let fault = group.failure().get().map(|fault| fault.message);
+    vec![
+        Check::new(LEADER_CHECK, leader_failure),
+        Check::new("linearizable_read", read_failure),
+        Check::new("vote", group.missing_vote().as_deref()),
+        Check::new("new_clients", new_clients_failure),
+        Check::new("module_loaded", module_failure(admin, &status).as_deref()),
+        Check::new("disk_space", group.reserve().problem()),
+        Check::new("apply_lag", apply_lag_failure(&status).as_deref()),
+        Check::new("no_fault", fault.as_deref()),
+    ]
+}
+
+/// Tries a ReadIndex.
+async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option<&'static str> {
+    const UNCONFIRMED: &str = "no majority confirms the leader";
+    const BEHIND: &str = "the node has not caught up with a leader that a majority confirms";
+    let Some(leader) = status.leader else {
+        return Some(UNCONFIRMED);
+    };
+    let is_leader = leader == status.node_id;
+    // Below this feature level, the leader may run an older release, which gives followers no read index.
+    let followers_can_ask =
+        query::levels(&*group.state().view()).is_ok_and(|current| current.core >= levels::SEATS);
+    if !is_leader && !followers_can_ask {
+        return None;
+    }
+    match group.catch_up().await {
+        Ok(()) => None,
+        Err(_) if is_leader => Some(UNCONFIRMED),
+        Err(_) => Some(BEHIND),
+    }
+}
+
+fn module_failure(admin: &AdminState, status: &Status) -> Option<String> {
+    if status.module.is_some() {
+        return None;
+    }
+    Some(match admin.apply_status.first_module_refused() {
+        Some(why) => {
+            format!("no module is active: activating the module of [genesis] failed: {why}")
+        }
+        None => "no module is active".to_owned(),
+    })
+}
+
+fn apply_lag_failure(status: &Status) -> Option<String> {
+    let lag = status.committed_index.saturating_sub(status.applied_index);
+    if lag > APPLY_LAG_MAX {
+        Some(format!("{lag} committed entries are not applied"))
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_lists_the_checks_if_one_fails() {
+        let mut checks = [Check::new("leader", None), Check::new("apply_lag", None)];
+        assert_eq!(readiness(&checks, false), (StatusCode::OK, "ok\n".to_owned()));
+        let listed = "[+]leader ok\n[+]apply_lag ok\nok\n".to_owned();
+        assert_eq!(readiness(&checks, true), (StatusCode::OK, listed));
+
+        checks[1] = Check::new("apply_lag", Some("812 entries\nbehind"));
+        let (status, text) = readiness(&checks, false);
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(text, "[+]leader ok\n[-]apply_lag failed: 812 entries behind\nnot ready\n");
+    }
+}

@@ -1,0 +1,267 @@
+//! Executes commands and queries with both the active and the new module, and records where the answers differ.
+//!
+//! As in the report, `was` is a result of the active module, and `would` is one of the new module.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_admin_api::{AnswerDifference, ReplayReport};
+use quorate_core::apply::EntryResult;
+use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
+use quorate_core::module::{ModuleHash, PayloadKind, Trap};
+use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
+use quorate_core::result::OperationResult;
+use quorate_core::state::Fault;
+use quorate_core::{keys, query};
+use quorate_gateway::module_queries::{Asker, Queries};
+use quorate_protocol::v2::Outcome;
+use quorate_protocol::{CreationKey, RequestId, SessionId};
+use quorate_raft::NodeFailure;
+use quorate_trial::{
+    Comparison, Difference, PayloadText, TRIAL_INDEX, TrialState as _, is_request,
+};
+
+use super::{DryRun, ScratchState};
+use crate::modules::error::Error;
+
+/// Different answers that the report shows. Further ones are only counted.
+const DIFFERENCES_MAX: usize = 20;
+/// The same for answers that only have new fields.
+const EXTENSIONS_MAX: usize = 5;
+/// Bytes of a payload that the report shows.
+const DISPLAYED_BYTES_MAX: usize = 256;
+
+/// Two copies of one state: `old` with the active module, and `new` with the module that is tried out.
+pub(super) struct ReplayComparison<'a> {
+    dry_run: &'a DryRun<'a>,
+    old: ScratchState,
+    new: ScratchState,
+    comparison: Comparison,
+    /// The log index that the next repeated command gets. Modules derive ids from it.
+    next_index: u64,
+}
+
+/// The results of one entry in both copies.
+struct BothResults {
+    was: EntryResult,
+    would: EntryResult,
+}
+
+impl<'a> ReplayComparison<'a> {
+    /// `new` must have the new module stored. Its base becomes the state of the active module.
+    pub(super) fn new(dry_run: &'a DryRun<'a>, new: ScratchState) -> Result<Self, Fault> {
+        let old = ScratchState::new(Arc::clone(&new.base));
+        let comparison = Comparison::new(&old, &new, dry_run.candidate.hash)?;
+        Ok(Self { dry_run, old, new, comparison, next_index: dry_run.applied_end() })
+    }
+
+    fn apply_to_both(&self, index: u64, entry: &mut Entry) -> Result<BothResults, Fault> {
+        let modules = &*self.dry_run.modules;
+        let was = self.old.apply(modules, index, entry, &[])?;
+        // Some commands name the module that must execute them.
+        self.comparison.address(entry);
+        let would = self.new.apply(modules, index, entry, &[])?;
+        Ok(BothResults { was, would })
+    }
+
+    /// Replays an entry of the log. `recorded_hash` is the hash that the node's state had after this entry, if it is
+    /// known. Sets `report.diverged_at` if the active module does not reproduce that hash.
+    pub(super) fn replay(
+        &self,
+        index: u64,
+        mut entry: Entry,
+        recorded_hash: Option<[u8; 32]>,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
+        let BothResults { was, would } = self.apply_to_both(index, &mut entry)?;
+        if let Some(recorded_hash) = recorded_hash {
+            if recorded_hash != was.hash {
+                report.diverged_at = Some(index);
+                return Ok(());
+            }
+            report.compared_hashes += 1;
+        }
+        report.entries += 1;
+        report.fuel_was += was.stats.fuel;
+        report.fuel_would += would.stats.fuel;
+        report.traps_was += was.stats.traps.len() as u64;
+        report.traps_would += would.stats.traps.len() as u64;
+        for (operation, result) in entry.operations.iter().zip(&was.results) {
+            if is_request(operation) && matches!(result, OperationResult::Responded { .. }) {
+                report.commands += 1;
+            }
+        }
+        for difference in self.comparison.differences(&entry, &was.results, &would.results) {
+            self.add_command_difference(index, &difference, report);
+        }
+        Ok(())
+    }
+
+    /// Repeats the commands of the earlier entry `index`. Each one runs as a new command, in an entry of its own.
+    pub(super) fn repeat_commands(
+        &mut self,
+        index: u64,
+        entry: Entry,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
+        for (position, operation) in (0..).zip(entry.operations) {
+            if !is_request(&operation) {
+                continue;
+            }
+            let Some(repeated) = self.as_new_operation(operation)? else { continue };
+            if !matches!(repeated, Operation::CreateSession(_)) {
+                report.repeated += 1;
+            }
+            let seed = self.dry_run.deps.driver.random();
+            // With time 0, the replicated clock advances by a microsecond.
+            let mut new_entry = Entry { time_us: 0, seed, operations: vec![repeated] };
+            let BothResults { was, would } = self.apply_to_both(self.next_index, &mut new_entry)?;
+            self.next_index += 1;
+            for difference in self.comparison.differences(&new_entry, &was.results, &would.results)
+            {
+                // The report names the original command.
+                self.add_command_difference(index, &Difference { position, ..difference }, report);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a command a new number or idempotency key. Otherwise the state machine would recognise it as a retry, and
+    /// not execute it. Returns `None` for an operation that is not repeated.
+    fn as_new_operation(&self, mut operation: Operation) -> Result<Option<Operation>, Fault> {
+        Ok(match operation {
+            Operation::Command { header: CommandHeader { session, .. }, payload } => {
+                let SessionProgress { generation, last_executed, .. } =
+                    self.ensure_session(session)?;
+                let request = RequestId(last_executed.0.saturating_add(1));
+                let header =
+                    CommandHeader { session, generation, request, lowest_pending: request };
+                Some(Operation::Command { header, payload })
+            }
+            Operation::KeyedCommand { ref mut header, .. }
+            | Operation::UserCommand { ref mut header, .. } => {
+                if let Some(session) = header.session {
+                    self.ensure_session(session)?;
+                }
+                header.key = half_hash(&self.next_index.to_be_bytes());
+                header.module = self.comparison.replaced;
+                header.position = None;
+                Some(operation)
+            }
+            // A session that has ended is created again, because its commands may need its client and capabilities.
+            Operation::CreateSession(new) if query::session(&self.old, new.session)?.is_none() => {
+                Some(Operation::CreateSession(new))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the progress of a session. If the session has ended, creates an empty one with its id in both copies.
+    fn ensure_session(&self, session: SessionId) -> Result<SessionProgress, Fault> {
+        if let Some((_, progress)) = query::session(&self.old, session)? {
+            return Ok(progress);
+        }
+        let progress = SessionProgress::new(RequestNumbering::Consecutive);
+        let profile = SessionProfile {
+            created_us: 0,
+            timeout_ms: self.dry_run.candidate.limits.session_timeout_ms,
+            creation_key: CreationKey([0; 16]),
+            secret_hash: [0; 32],
+            capabilities: BTreeMap::new(),
+        };
+        for copy in [&self.old, &self.new] {
+            copy.write([
+                (keys::profile(session), Some(profile.to_bytes().into())),
+                (keys::progress(session), Some(progress.to_bytes().into())),
+            ]);
+            copy.change_meta(|meta| meta.sessions += 1)?;
+        }
+        Ok(progress)
+    }
+
+    pub(super) fn compare_query(&self, payload: &[u8], report: &mut ReplayReport) {
+        // A fault in a dry run must not stop the node, so these queries get a `NodeFailure` of their own.
+        let queries =
+            Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
+        let answer_on = |state: &ScratchState| {
+            let view = state.view();
+            queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
+        };
+        let was = answer_on(&self.old);
+        let would = answer_on(&self.new);
+        let is_overloaded = |answer: &Outcome| matches!(answer, Outcome::Overloaded { .. });
+        if is_overloaded(&was) || is_overloaded(&would) {
+            return;
+        }
+        report.queries += 1;
+        if was == would {
+            return;
+        }
+        let is_extended = match (&was, &would) {
+            (Outcome::Success { payload: was }, Outcome::Success { payload: would }) => {
+                self.comparison.is_extended(was, would)
+            }
+            _ => false,
+        };
+        let old_text = self.payload_text(self.comparison.replaced);
+        let new_text = self.payload_text(self.comparison.new);
+        add_difference(report, is_extended, || AnswerDifference {
+            to: old_text.payload(PayloadKind::Query, payload),
+            was: show_answer(&was, &old_text),
+            would: show_answer(&would, &new_text),
+        });
+    }
+
+    fn add_command_difference(
+        &self,
+        index: u64,
+        difference: &Difference<'_>,
+        report: &mut ReplayReport,
+    ) {
+        add_difference(report, difference.is_extended, || AnswerDifference {
+            to: format!("{index}:{}", difference.position),
+            was: self.payload_text(self.comparison.replaced).result(difference.was),
+            would: self.payload_text(self.comparison.new).result(difference.would),
+        });
+    }
+
+    /// Returns a printer that lets `module` convert its payloads to text.
+    fn payload_text(&self, module: ModuleHash) -> PayloadText<'_> {
+        let engine = &self.dry_run.deps.engine;
+        let limits = &self.dry_run.candidate.limits.module;
+        PayloadText { engine, module, limits, bytes_max: DISPLAYED_BYTES_MAX }
+    }
+}
+
+fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
+    match answer {
+        Outcome::Success { payload } => text.payload(PayloadKind::Answer, payload),
+        Outcome::ApplicationError { code, payload } => {
+            format!("error {code}: {}", text.payload(PayloadKind::Error, payload))
+        }
+        Outcome::Trapped { code } => {
+            format!("trapped: {}", Trap::from_code(*code).map_or("unknown", Trap::slug))
+        }
+        other => format!("{other:?}").chars().take(DISPLAYED_BYTES_MAX).collect(),
+    }
+}
+
+/// Counts a difference, and describes it if it is among the first. `is_extended` says that the new answer only has more
+/// fields.
+fn add_difference(
+    report: &mut ReplayReport,
+    is_extended: bool,
+    describe: impl FnOnce() -> AnswerDifference,
+) {
+    if is_extended {
+        report.extended += 1;
+        if report.extensions.len() < EXTENSIONS_MAX {
+            report.extensions.push(describe());
+        }
+    } else {
+        report.differing += 1;
+        if report.differences.len() < DIFFERENCES_MAX {
+            report.differences.push(describe());
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds changes in who may call a command or query.
+//!
+//! There are three kinds of callers: *clients* are the author's own programs, *users* have a token of
+//! the login provider, and *visitors* have not signed in. Shutting one of them out breaks its calls.
+//! Letting one of them in breaks nothing, but the CLI warns of it.
+
+use serde_json::Value;
+
+use super::{Finding, Impact};
+use crate::types;
+
+/// The callers that the JSON Schema of a command or query admits.
+struct Callers {
+    clients: bool,
+    users: bool,
+    visitors: bool,
+}
+
+impl Callers {
+    fn of(schema: &Value) -> Self {
+        Self {
+            clients: schema["x-clients"] != false,
+            users: types::is_open_to_users(schema),
+            visitors: types::is_public(schema),
+        }
+    }
+}
+
+/// Compares the old and the new JSON Schema of a function, and returns the most important change.
+pub(super) fn compare(old: &Value, new: &Value) -> Option<Finding> {
+    let old = Callers::of(old);
+    let new = Callers::of(new);
+    if old.clients && !new.clients {
+        Some(Finding::breaks("is no longer open to clients"))
+    } else if !old.visitors && new.visitors {
+        Some(opened("is now open to visitors"))
+    } else if old.users && !new.users {
+        Some(Finding::breaks("is no longer open to users"))
+    } else if old.visitors && !new.visitors {
+        Some(Finding::breaks("is no longer open to visitors"))
+    } else if !old.users && new.users {
+        Some(opened("is now open to users"))
+    } else {
+        None
+    }
+}
+
+/// Describes a new function, if users or visitors may call it.
+pub(super) fn describe_new(schema: &Value) -> Option<Finding> {
+    let callers = Callers::of(schema);
+    if callers.visitors {
+        Some(opened("is new, and open to visitors"))
+    } else if callers.users {
+        Some(opened("is new, and open to users"))
+    } else {
+        None
+    }
+}
+
+/// `text` must contain the words "open to ". The CLI of release 0.1.3 warns only if it finds them.
+fn opened(text: &str) -> Finding {
+    Finding { impact: Impact::Safe, text: text.to_owned(), opens_access: true }
+}

@@ -1,0 +1,313 @@
+//! Checks the payloads that travel in one direction between the old clients and the new module.
+//!
+//! The old version of the module stands in for its clients. So for commands and queries, the old
+//! version is the *sender* and the new one is the *receiver*. For responses, answers, requests and
+//! errors, it is the other way round.
+//!
+//! A payload that is an enum is checked variant by variant, so that each change names its function.
+
+use quorate_core::module::PayloadKind;
+use serde_json::Value;
+
+use super::comparison::Comparison;
+use super::fingerprint::fingerprint;
+use super::trial::{Converter, Trial};
+use super::{Changes, Finding, access};
+use crate::payload_kind::{is_sent_by_client, kind_name, result_kind};
+use crate::{Operation, Schema, compat};
+
+const UNTRIED: &str = "may have a different encoding, and could not be tried";
+
+/// One version of a module as the sender, and the other version as the receiver.
+pub(super) struct Direction<'a> {
+    pub(super) sender: &'a Schema,
+    pub(super) receiver: &'a Schema,
+    pub(super) sender_code: Option<&'a dyn Converter>,
+    pub(super) receiver_code: Option<&'a dyn Converter>,
+    /// True if both versions have the same codec, and that codec is not JSON.
+    pub(super) is_binary: bool,
+    pub(super) comparison: Comparison<'a>,
+}
+
+/// A variant of the sender's enum, and the variant that the receiver reads it as.
+pub(super) struct VariantPair<'a> {
+    sent: Operation<'a>,
+    received: Operation<'a>,
+    /// True if the two variants have different positions in their enums.
+    has_moved: bool,
+}
+
+impl<'a> Direction<'a> {
+    /// Compares the payloads of one kind. Returns the variants that both versions know.
+    pub(super) fn compare_payloads(
+        &self,
+        kind: PayloadKind,
+        changes: &mut Changes,
+    ) -> Vec<VariantPair<'a>> {
+        let noun = kind_name(kind);
+        let sent_variants = self.sender.operations_of(kind);
+        let received_variants = self.receiver.operations_of(kind);
+        if sent_variants.is_empty() || received_variants.is_empty() {
+            self.compare_as_a_whole(kind, changes);
+            return Vec::new();
+        }
+
+        let mut pairs = Vec::new();
+        for (position, sent) in sent_variants.into_iter().enumerate() {
+            let trial = Trial::run(self, kind, &sent.variant.schema);
+            match find_counterpart(kind, sent.name, &received_variants, &trial) {
+                Some(received_position) => {
+                    let received = received_variants[received_position];
+                    let has_moved = received_position != position;
+                    let pair = VariantPair { sent, received, has_moved };
+                    self.compare_variants(kind, &pair, &trial, changes);
+                    pairs.push(pair);
+                }
+                None if is_sent_by_client(kind) => {
+                    changes.add(noun, sent.name, removed_function(&trial));
+                }
+                None => {
+                    let is_at_end = position >= received_variants.len();
+                    changes.add(noun, sent.name, self.new_variant(is_at_end, &trial));
+                }
+            }
+        }
+
+        if is_sent_by_client(kind) {
+            for function in &received_variants {
+                let is_new = !pairs.iter().any(|pair| pair.received.name == function.name);
+                if is_new {
+                    let opened = access::describe_new(&function.variant.schema);
+                    let finding = opened.unwrap_or_else(|| Finding::safe("is new"));
+                    changes.add(noun, function.name, finding);
+                }
+            }
+        }
+        pairs
+    }
+
+    /// Compares payloads that are not an enum in both versions.
+    fn compare_as_a_whole(&self, kind: PayloadKind, changes: &mut Changes) {
+        let noun = kind_name(kind);
+        let sent_schema = self.sender.payload_schema(kind);
+        let received_schema = self.receiver.payload_schema(kind);
+        let trial = Trial::run(self, kind, sent_schema);
+
+        let sent_type = self.sender.payload_type(kind);
+        let received_type = self.receiver.payload_type(kind);
+        let from_schemas = self.comparison.check(sent_type, received_type);
+        let mut finding = judge(kind, from_schemas, &trial);
+        if self.has_untried_change(&trial, sent_schema, received_schema) {
+            finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
+        }
+        changes.add(noun, "", finding);
+        changes.add(noun, "", access::compare(sent_schema, received_schema));
+
+        // If the payload has become an enum, all of its functions are new.
+        if is_sent_by_client(kind) {
+            for function in self.receiver.operations_of(kind) {
+                changes.add(noun, function.name, access::describe_new(&function.variant.schema));
+            }
+        }
+    }
+
+    /// Compares the content, the name, the access and the aliases of a variant.
+    fn compare_variants(
+        &self,
+        kind: PayloadKind,
+        pair: &VariantPair<'a>,
+        trial: &Trial,
+        changes: &mut Changes,
+    ) {
+        let noun = kind_name(kind);
+        let sent = pair.sent;
+        let received = pair.received;
+        let sent_schema = &sent.variant.schema;
+        let received_schema = &received.variant.schema;
+
+        let from_schemas = match (sent.argument, received.argument) {
+            (None, None) => None,
+            (Some(sent), Some(received)) => self.comparison.check(sent, received),
+            _ => Some(Finding::breaks("has a different form")),
+        };
+        let mut finding = judge(kind, from_schemas, trial);
+        let has_untried_move = pair.has_moved && self.has_unknown_tag(trial);
+        if has_untried_move || self.has_untried_change(trial, sent_schema, received_schema) {
+            finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
+        }
+        if finding.is_none() && sent.name != received.name {
+            finding = Some(Finding::safe(format!("is an old name of `{}`", received.name)));
+        }
+        changes.add(noun, sent.name, finding);
+        changes.add(noun, sent.name, access::compare(sent_schema, received_schema));
+
+        // Even older clients may still use an alias that the old module accepts.
+        if is_sent_by_client(kind) {
+            for alias in &sent.variant.aliases {
+                if !received.has_name(alias) {
+                    let text = format!("is no longer an old name of `{}`", received.name);
+                    changes.add(noun, alias, Finding::breaks(text));
+                }
+            }
+        }
+    }
+
+    /// Judges a variant that the new module can send, and old clients do not know.
+    fn new_variant(&self, is_at_end: bool, trial: &Trial) -> Finding {
+        if let Some(misreading) = &trial.misreading {
+            return Finding::breaks(misreading);
+        }
+        // A variant that is not at the end may have the tag of an old one.
+        if !is_at_end && self.has_unknown_tag(trial) {
+            return Finding::breaks(UNTRIED);
+        }
+        Finding::may_break("is new")
+    }
+
+    /// Returns true if a variant has a binary tag that no example has shown. The tag usually depends
+    /// on the position of the variant.
+    fn has_unknown_tag(&self, trial: &Trial) -> bool {
+        self.is_binary && trial.tried == 0
+    }
+
+    /// With a binary codec, a type must stay exactly as it is unless the examples have covered it.
+    fn has_untried_change(&self, trial: &Trial, sent: &Value, received: &Value) -> bool {
+        self.is_binary
+            && !trial.is_complete
+            && fingerprint(self.sender, sent) != fingerprint(self.receiver, received)
+    }
+
+    /// Compares the results that the new module sends to the old clients. `kind` is that of the
+    /// `calls`, which travel the other way: the commands or queries that both versions know.
+    pub(super) fn compare_results(
+        &self,
+        kind: PayloadKind,
+        calls: &[VariantPair<'a>],
+        changes: &mut Changes,
+    ) {
+        let new = self.sender;
+        let old = self.receiver;
+        let has_result_per_call =
+            !calls.is_empty() && (declares_results(old, kind) || declares_results(new, kind));
+        if !has_result_per_call {
+            self.compare_payloads(result_kind(kind), changes);
+        }
+        for call in calls {
+            let old_call = &call.sent;
+            let new_call = &call.received;
+            let finding = if has_result_per_call {
+                let old_result = old.result_type(kind, old_call);
+                let new_result = new.result_type(kind, new_call);
+                let finding = self.comparison.check(new_result, old_result);
+                finding.map(|finding| finding.with_prefix("result "))
+            } else {
+                self.compare_result_variants(kind, old_call, new_call)
+            };
+            changes.add(kind_name(kind), old_call.name, finding);
+        }
+    }
+
+    /// A generated client fails if a result is not the variant that it expects (`x-returns`).
+    fn compare_result_variants(
+        &self,
+        kind: PayloadKind,
+        old_call: &Operation<'_>,
+        new_call: &Operation<'_>,
+    ) -> Option<Finding> {
+        let new = self.sender;
+        let old = self.receiver;
+        let expected = old.result_variant(kind, old_call)?.name;
+        let is_kept = match new.result_variant(kind, new_call) {
+            Some(result) => result.name == expected,
+            // The new module does not say which variant it returns, so it may be any of them.
+            None => {
+                let results = new.operations_of(result_kind(kind));
+                results.iter().any(|result| result.name == expected)
+            }
+        };
+        if is_kept {
+            return None;
+        }
+        Some(Finding::breaks(format!("does not return `{expected}` any more")))
+    }
+
+    /// Compares the named errors that the new module sends to the old clients.
+    ///
+    /// Clients recognise an error by its code or by its name. They treat an unknown error as a plain one.
+    pub(super) fn compare_errors(&self, changes: &mut Changes) {
+        let old_errors = &self.receiver.errors;
+        for new in &self.sender.errors {
+            let same_name = old_errors.iter().find(|old| old.name == new.name);
+            let same_code = old_errors.iter().find(|old| old.code == new.code);
+            let finding = match (same_name, same_code) {
+                (None, None) => Some(Finding::safe("is new")),
+                (None, Some(old)) => {
+                    Some(Finding::breaks(format!("has the code of `{}`", old.name)))
+                }
+                (Some(old), _) if old.code != new.code => {
+                    let text = format!("has the code {} instead of {}", new.code, old.code);
+                    Some(Finding::breaks(text))
+                }
+                (Some(old), _) => self.comparison.check(&new.fields, &old.fields),
+            };
+            changes.add("error", &new.name, finding);
+        }
+    }
+}
+
+/// Returns the position of the receiver's variant that reads the sender's variant `name`.
+fn find_counterpart(
+    kind: PayloadKind,
+    name: &str,
+    variants: &[Operation<'_>],
+    trial: &Trial,
+) -> Option<usize> {
+    let position_of = |name: &str| variants.iter().position(|variant| variant.name == name);
+    if let Some(position) = position_of(name) {
+        return Some(position);
+    }
+    // A new module can accept an old name, but an old client cannot know a new one.
+    if !is_sent_by_client(kind) {
+        return None;
+    }
+    if let Some(position) = variants.iter().position(|variant| variant.has_name(name)) {
+        return Some(position);
+    }
+    // An alias of serde is not in the schema, so only the trial shows it.
+    position_of(trial.received_name.as_deref()?)
+}
+
+/// Describes a command or query for which the new module has no counterpart.
+fn removed_function(trial: &Trial) -> Finding {
+    match &trial.refusal {
+        // The module knows the name as an alias, and refuses the call for a different reason.
+        Some(reason) if !compat::is_unknown_variant(reason) => refused(reason),
+        _ => Finding::breaks("is gone"),
+    }
+}
+
+fn refused(reason: &str) -> Finding {
+    Finding::breaks(format!("is refused: {reason}"))
+}
+
+/// Combines what the schemas show with what the code has done in a trial.
+fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
+    let from_trial = match (&trial.refusal, &trial.loss) {
+        (Some(reason), _) => Some(refused(reason)),
+        // Only the module must keep everything that it gets. Clients may ignore new fields.
+        (None, Some(loss)) if is_sent_by_client(kind) => Some(Finding::breaks(loss)),
+        _ => None,
+    };
+    // Aliases of fields and of inner variants look like a break in the schemas. So a complete trial
+    // in which the module has understood every example overrules the schemas.
+    let is_understood = trial.is_complete && !trial.exceeds_schema && from_trial.is_none();
+    let in_json =
+        if is_sent_by_client(kind) && is_understood { None } else { from_schemas.or(from_trial) };
+    let in_codec = trial.misreading.as_deref().map(Finding::breaks);
+    Finding::worse(in_json, in_codec)
+}
+
+/// Returns true if a schema declares the result of any single command, or of any single query.
+fn declares_results(schema: &Schema, kind: PayloadKind) -> bool {
+    schema.results.keys().any(|(declared_kind, _)| *declared_kind == kind)
+}

@@ -1,0 +1,297 @@
+# A call, and the rules by which it is repeated. This file does no input or output.
+#
+# The caller runs this loop: `begin_attempt`, `authorize` if the call needs a token, and then a
+# request. If that fails, `refused` or `failed` either raises the error that ends the call, or returns
+# the backoff before the next attempt. That attempt usually goes to the next node. No attempt begins
+# after the deadline.
+#
+# A call also tracks whether its command may have been applied. It begins with `applied = "no"`. That
+# becomes "unknown" with the first attempt that may have taken effect, and never changes back.
+
+from __future__ import annotations
+
+import builtins as _builtins
+import contextlib
+import json
+import random as _random
+import re as _re
+import socket
+import ssl
+import time
+import typing as _typing
+import urllib.error
+import uuid
+from collections import abc
+from typing import Any
+
+from .errors import QuorateError, _NotSentError, _OverdueError, _read_refusal
+from .link import _Link
+from .shapes import ABSENT
+from .streams import SILENCE_MAX
+from .tokens import _may_replace
+
+_STREAM_PATH = "/v1/stream?ack=client"
+_LIVE_PATH = "/v1/live"
+_BATCH_PATH = "/v1/calls"
+#: No node takes a larger body. On a slow network, the node's refusal would come too late.
+_BODY_BYTES_MAX = 4 << 20
+#: Time after which a client tries the next node, in seconds. An election takes as long.
+_PATIENCE = 2.0
+#: The backoff doubles with each failed node, between these two numbers of seconds.
+_BACKOFF_MIN = 0.01
+_BACKOFF_MAX = 0.5
+#: Bytes that a slow network sends in a second.
+_SLOW_UPLOAD_RATE = 50_000
+_NOT_IN_HEADERS = _re.compile("[^\t -\xff]")
+
+
+class _Reply(_typing.NamedTuple):
+    """The response to one attempt."""
+
+    status: int
+    body: bytes
+    #: For a stream that has opened, the response with its events. `body` is then empty.
+    stream: Any = None
+
+
+class _HttpRequest:
+    """A POST request to the node that `call` tries next, with the token and session of `call`."""
+
+    def __init__(self, call: _Call, path: str, body: bytes, key: str = "") -> None:
+        self.link = call.link
+        self.url = call.url
+        self.path = path
+        self.body = body
+        self.is_batch = path.startswith(_BATCH_PATH)
+        self._has_commands = call.is_command
+        headers = {
+            "Content-Type": "application/json",
+            "Authorization": "" if call.token is None else f"Bearer {call.token}",
+            "Idempotency-Key": key,
+            "Quorate-Session": call.link.session if call.is_command else "",
+            "Quorate-Place": call.link.place,
+            **call.headers,
+        }
+        self.headers = {name: value.strip() for name, value in headers.items() if value}
+        for name, value in self.headers.items():
+            if _NOT_IN_HEADERS.search(value):
+                raise ValueError(f"the header {name} has a character that HTTP does not allow")
+
+    def note_response(self, status: int, header: abc.Callable[[str], str | None]) -> None:
+        """Learns from a successful response to commands whether the cluster takes numbers."""
+        if not self._has_commands or status >= 300:
+            return
+        if header("quorate-sequences") is None:
+            self.link.has_sequences = False
+        elif self.is_batch:
+            self.link.has_sequences = True
+        elif self.link.has_sequences is False:
+            # The cluster takes numbers, but a proxy may still lack the path for batches.
+            self.link.has_sequences = None
+
+
+class _Call:
+    """A request that goes to one node after another, until one answers or the deadline passes."""
+
+    is_command = False
+    #: Empty unless this is a command with an idempotency key.
+    key = ""
+    #: Number of the call in its sequence.
+    number = 0
+    applied = "no"
+    #: False for a call that has only one attempt.
+    is_repeated = True
+    #: The header `Retry-After` of the last response, if it had one.
+    retry_after: str | None = None
+    #: Number of attempts whose node did not answer in time.
+    silences = 0
+    _attempts = 0
+    #: Start of the current attempt, on the wall clock.
+    _attempt_began = 0.0
+    #: The message for a timeout.
+    _last_reason = ""
+    _backoff = _BACKOFF_MIN
+    #: The URLs whose TLS has failed.
+    _unusable_urls: frozenset[str] = frozenset()
+
+    def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
+        self.link = link
+        self.path = path
+        self.body = b"" if content is ABSENT else json.dumps(content).encode()
+        self.headers = headers
+        self.node = link.node
+        self.deadline = time.monotonic() + link.timeout
+        #: The monotonic clock stands still while a machine is suspended, so both clocks count.
+        self._wall_deadline = time.time() + link.timeout
+        #: True if each node gets the longest time to answer. A single URL leaves no other node to
+        #: try. But it may be a load balancer, and a worker has only seconds to continue its session.
+        self.is_patient = len(link.urls) == 1 and not link.is_worker
+
+        has_token_function = _builtins.callable(link.token)
+        self.token = link.token if isinstance(link.token, str) else None
+        #: True if the next attempt must call the token function first.
+        self.needs_token = has_token_function
+        #: A refused token is replaced at once, but not twice in a row.
+        self._may_renew_token = has_token_function
+
+    @property
+    def url(self) -> str:
+        return self.link.urls[self.node % len(self.link.urls)]
+
+    @property
+    def time_left(self) -> float:
+        """The longest time that one step of an attempt may take, in seconds."""
+        until_deadline = max(self.deadline - time.monotonic(), 0.001)
+        return min(until_deadline, SILENCE_MAX)
+
+    @property
+    def time_limit(self) -> float:
+        """The time in which the node must respond to the next attempt, in seconds."""
+        if self.is_patient:
+            return self.time_left
+        return min(self.link.patience(self.silences) + self._upload_time, self.time_left)
+
+    @property
+    def _upload_time(self) -> float:
+        return len(self.body) / _SLOW_UPLOAD_RATE
+
+    def begin_attempt(self) -> None:
+        """Raises if the call is too large, or if its deadline has passed during a backoff."""
+        if len(self.body) > _BODY_BYTES_MAX:
+            message = f"a call has at most {_BODY_BYTES_MAX} bytes"
+            raise QuorateError("too-large", message, self.applied)
+        if self._attempts > 0 and time.time() > self._wall_deadline:
+            raise QuorateError("timeout", self._last_reason, self.applied)
+        self._attempts += 1
+        self._attempt_began = time.time()
+
+    def single_request(self) -> _HttpRequest:
+        """Returns a request to the call's own path. It does not carry the call's number."""
+        self.ensure_key()
+        return _HttpRequest(self, self.path, self.body, self.key)
+
+    def ensure_key(self) -> None:
+        """Gives a command an idempotency key, unless it may have been applied without one."""
+        if self.is_command and not self.key and self.applied == "no":
+            # The cluster remembers idempotency keys with this prefix only for minutes.
+            self.key = "quorate-" + uuid.uuid4().hex
+
+    @contextlib.contextmanager
+    def asking_for_token(self) -> abc.Iterator[None]:
+        """Wraps the errors of the token function, so that the program still learns `applied`."""
+        try:
+            yield
+        except Exception as error:
+            message = f"the token function failed: {error!r}"
+            raise QuorateError("no-token", message, self.applied) from error
+
+    def authorize(self, token: object) -> None:
+        """Takes the result of the token function."""
+        if token is None:
+            # A visitor needs a token too, because `quorate dev` treats a request without one as
+            # a client's.
+            token = "visitor"
+        if not isinstance(token, str) or not token or _NOT_IN_HEADERS.search(token.strip()):
+            raise QuorateError("no-token", "the token function returned no token", self.applied)
+        if self.is_command and self.token:
+            # The second attempt has begun, if the token was refused at the first.
+            is_first_attempt = self._attempts == 2
+            if not _may_replace(self.token, token, is_first_attempt=is_first_attempt):
+                message = "the user who made this command is no longer signed in"
+                raise QuorateError("other-user", message, self.applied)
+        self.token = token
+        # A command keeps its token. A query takes the current one for each attempt.
+        self.needs_token = not self.is_command
+
+    def refused(self, reply: _Reply) -> float:
+        """Takes a response that is not a success. Raises, or returns the backoff in seconds."""
+        status = reply.status
+        if time.time() - self._attempt_began > _PATIENCE + self._upload_time:
+            # A late refusal may be for a repeat by a proxy. The cluster may have accepted the
+            # first try.
+            self.applied = "unknown"
+        if status == 401 and self._may_renew_token:
+            self._may_renew_token = False
+            self.needs_token = True
+            self._last_reason = "the token was refused"
+            return 0.0
+
+        refusal = _read_refusal(status, reply.body)
+        if not refusal.had_no_effect:
+            self.applied = "unknown"
+        # After 429 for a live query, the node may just not have noticed that the last stream is
+        # closed.
+        is_node_unavailable = status in (502, 503, 504) or (
+            status == 429 and self.path == _LIVE_PATH
+        )
+        # Commands that free disk space must not wait behind a command that needs space.
+        if is_node_unavailable and refusal.slug != "disk-full":
+            return self._retry_at_next_node(refusal.message)
+        if refusal.slug == "out-of-order":
+            return self._retry(refusal.message)
+
+        error = QuorateError(refusal.slug, refusal.message, self.applied)
+        if not refusal.is_of_node:
+            error._proxy_status = status
+        if status == 429 and self.is_repeated:
+            # The user is at a rate limit. Wait for it, if the deadline allows that.
+            error.retry_after = self._rate_limit_time()
+            if time.monotonic() + error.retry_after < self.deadline:
+                self._last_reason = refusal.message
+                return error.retry_after
+        raise error
+
+    def _rate_limit_time(self) -> float:
+        if self.retry_after is None or not self.retry_after.isdecimal():
+            return 1.0
+        return max(float(self.retry_after), 1.0)
+
+    def failed(self, error: Exception) -> float:
+        """Takes an error of the connection. Raises, or returns the backoff in seconds."""
+        cause = error.reason if isinstance(error, urllib.error.URLError) else error
+        if _is_tls_mismatch(cause):
+            remedy = 'for the TLS of a node, pass `ca`, and perhaps `server_name="node"`'
+            message = f"no TLS with {self.url}: {cause}; {remedy}"
+            self._unusable_urls |= {self.url}
+            if self._unusable_urls.issuperset(self.link.urls):
+                raise QuorateError("tls", message, self.applied)
+            return self._retry_at_next_node(message)
+        if isinstance(cause, _NotSentError):
+            return self._retry_at_next_node(str(cause))
+
+        never_connected = isinstance(cause, (_builtins.ConnectionRefusedError, socket.gaierror))
+        if not never_connected:
+            self.applied = "unknown"
+        reason = f"{self.url} does not answer: {str(cause) or repr(cause)}"
+        backoff = self._retry_at_next_node(reason)
+        if isinstance(cause, (_OverdueError, _builtins.TimeoutError)):
+            # After a silence, the call has waited long enough.
+            self.silences += 1
+            return 0.0
+        return backoff
+
+    def _retry_at_next_node(self, reason: str) -> float:
+        self.node += 1
+        # Other calls may have moved the link further already.
+        self.link.node = max(self.link.node, self.node)
+        self._backoff = min(2 * self._backoff, _BACKOFF_MAX)
+        return self._retry(reason)
+
+    def _retry(self, reason: str) -> float:
+        """Returns the backoff before the next attempt, or raises if there cannot be one."""
+        self._last_reason = reason
+        self._may_renew_token = _builtins.callable(self.link.token)
+        if self.path in (_STREAM_PATH, _LIVE_PATH) and self.link.is_closed:
+            raise QuorateError("aborted", "the session is closed", self.applied)
+        if not self.is_repeated or time.monotonic() + self._backoff >= self.deadline:
+            raise QuorateError("timeout", reason, self.applied)
+        return self._backoff * _random.uniform(0.5, 1.0)
+
+
+def _is_tls_mismatch(cause: object) -> bool:
+    """Tells if a node has a certificate that the client does not trust, or speaks no TLS at all."""
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return True
+    # Only the errors that come from OpenSSL have a `reason`.
+    reason = _builtins.getattr(cause, "reason", None)
+    return isinstance(cause, ssl.SSLError) and reason == "WRONG_VERSION_NUMBER"

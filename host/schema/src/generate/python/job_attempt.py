@@ -1,0 +1,178 @@
+# One attempt of a worker at a job.
+#
+# The module assigns a job with a request to the worker's session. The worker answers with *reports*,
+# which are commands. An attempt goes through these steps:
+#
+# 1. If the job is only an *offer*, the attempt confirms it. The module counts it only from then on.
+# 2. It waits for an earlier attempt at the same job, and for a free slot.
+# 3. The handler runs.
+# 4. It reports the outcome, until the module takes a report.
+#
+# During steps 2 and 3, the attempt renews its lease. If the module says that the job is no longer
+# assigned to this session, the attempt is *lost*, and reports nothing more about the job.
+
+from __future__ import annotations
+
+import asyncio
+import builtins as _builtins
+import typing as _typing
+import uuid
+from typing import Any
+
+from .client import _AsyncQuorate
+from .errors import QuorateError
+from .work import _LOG, _JobWorker
+
+#: The module's error code for a report on a job that this session does not have.
+_NOT_ASSIGNED = 0xFFFF000A
+#: After these errors, repeating a report would not help.
+_REPORT_REFUSALS = (
+    "application-error",
+    "module-trapped",
+    "invalid-payload",
+    "invalid-request",
+    "unknown-command",
+    "too-large",
+)
+#: Backoff before a failed report is repeated, in seconds.
+_REPORT_BACKOFF = 1.0
+#: The module keeps only 1,024 bytes of an error.
+_ERROR_CHARS_MAX = 1024
+
+
+class _GivenUpError(Exception):
+    """The job is not tried again."""
+
+
+class _JobAttempt:
+    """An attempt at a job."""
+
+    def __init__(self, request: dict[str, Any]) -> None:
+        #: Number of the job. After a restore from a backup, a different job may get the same number.
+        self.id: int = request["id"]
+        #: Idempotency key for other services, the same in all attempts.
+        self.key: str = request["key"]
+        #: Number of the attempt, from 1.
+        self.attempt: int = request["attempt"]
+        #: Becomes true if the worker has lost the job, so that its result would be too late.
+        self.is_lost = False
+
+    def give_up(self, reason: str) -> _typing.NoReturn:
+        """Raises an error after which the job is not tried again."""
+        raise _GivenUpError(reason)
+
+
+class _WorkerAttempt:
+    """Takes one attempt through its steps."""
+
+    def __init__(
+        self, worker: _JobWorker, session: _AsyncQuorate[Any, Any], request: dict[str, Any]
+    ) -> None:
+        #: The attempt as the handler sees it.
+        self.job = _JobAttempt(request)
+        self.session = session
+        self._worker = worker
+        self._request = request
+
+    async def run(self) -> None:
+        if self._request.get("offer"):
+            # An offer that is not confirmed goes to another worker.
+            if self._worker.is_stopping:
+                return
+            await self._confirm_offer()
+        if self.job.is_lost:
+            return
+
+        renewals = asyncio.create_task(self._renew_lease())
+        try:
+            report = await self._work()
+        except Exception as error:
+            _LOG.exception("%s job %s", self._worker.name, self.job.id)
+            outcome = "given-up" if isinstance(error, _GivenUpError) else "failed"
+            report = {"outcome": outcome, "error": _error_text(error)}
+        finally:
+            renewals.cancel()
+        if report is not None:
+            await self._report_outcome(report)
+
+    async def _confirm_offer(self) -> None:
+        # The module takes only one confirmation, so its repeats need the same idempotency key.
+        key = "quorate-" + uuid.uuid4().hex
+        refusal = await self._send({"outcome": "begun"}, key)
+        if refusal is not None:
+            # After a rollback, the module may not know offers.
+            await self._send({"outcome": "running"})
+        elif self.job.is_lost:
+            # The module has taken the offer back, and sends no more jobs until the worker is ready
+            # again. A lost attempt sends nothing, so a fresh one must say this.
+            fresh = _WorkerAttempt(self._worker, self.session, self._request)
+            await fresh._send({"outcome": "ready"})
+
+    async def _renew_lease(self) -> None:
+        while not self.job.is_lost:
+            await asyncio.sleep(self._request["lease-seconds"] / 3)
+            await self._send({"outcome": "running"})
+
+    async def _work(self) -> dict[str, Any] | None:
+        """Runs the handler, and returns the report on its result. Returns `None` if it never ran."""
+        worker = self._worker
+        if self.job.attempt > 1:
+            # A worker that was blocked for a whole lease gets the job again, but its first result
+            # counts. So wait for that result, and then ask if the job is still open.
+            await worker.wait_for_earlier_attempts(self)
+            await self._send({"outcome": "running"})
+        async with worker.slots:
+            if self.job.is_lost:
+                return None
+            if worker.is_stopping:
+                worker.renew_until_stopped(asyncio.create_task(self._renew_lease()))
+                return None
+            result = await worker.run_handler(self._request["payload"], self.job)
+        return {"outcome": "done", "result": result}
+
+    async def _report_outcome(self, report: dict[str, Any]) -> None:
+        """If the module refuses an outcome, it is asked only to store it, with `later`.
+
+        If it refuses that too, a result is reported as a failure instead.
+        """
+        refusal = await self._send(report)
+        if refusal is None:
+            return
+        # A failure keeps its own error. A result gets the refusal as its error.
+        second_refusal = await self._send({"error": refusal, **report, "later": True})
+        if second_refusal is not None and report["outcome"] == "done":
+            await self._report_outcome({"outcome": "failed", "error": second_refusal})
+
+    async def _send(self, report: dict[str, Any], key: str | None = None) -> str | None:
+        """Repeats a report until the module takes or refuses it, or until the attempt is lost.
+
+        Returns the reason, if the report is refused.
+        """
+        job = self.job
+        worker = self._worker
+        while not job.is_lost:
+            try:
+                await self.session._call(f"/{worker.tag}", {"job": job.id, **report}, None, key)
+                return None
+            except (_builtins.TypeError, ValueError) as error:
+                # The handler's result cannot be written as JSON.
+                _LOG.exception("%s job %s", worker.name, job.id)
+                return _error_text(error)
+            except QuorateError as error:
+                _LOG.warning("%s job %s: %s", worker.name, job.id, error)
+                if error.code == _NOT_ASSIGNED or error.type == "session-ended":
+                    job.is_lost = True
+                is_refused = error.code is not None or error.type in _REPORT_REFUSALS
+                if is_refused and not job.is_lost:
+                    return _error_text(error)
+                if worker.is_stopping:
+                    job.is_lost = True
+                await asyncio.sleep(0 if job.is_lost else _REPORT_BACKOFF)
+        return None
+
+
+def _error_text(error: _builtins.BaseException) -> str:
+    """Describes an error for the module."""
+    shortened = (str(error) or repr(error))[:_ERROR_CHARS_MAX]
+    # A string can have a lone surrogate, and the module refuses half a character.
+    return shortened.encode(errors="replace").decode()

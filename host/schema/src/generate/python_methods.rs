@@ -1,0 +1,345 @@
+//! Writes the methods of a client in Python, for commands, queries and workers.
+//!
+//! Every method only passes its arguments on to a method of the classes in `python/client.py`. The
+//! fields of a command or query become keyword parameters, as in `kv.set(key="a", value="b")`.
+
+use heck::ToUpperCamelCase as _;
+use quorate_core::module::PayloadKind;
+
+use super::merge::Form;
+use super::names::Scope;
+use super::python_names::variable_name;
+use super::python_types::{PythonTypes, docstring};
+use super::source_text::quoted;
+use crate::{Field, Operation, Type, path_segment};
+
+/// The last parameter of each command.
+const IDEMPOTENCY_KEY: &str = "idempotency_key: str | None = None";
+/// In a list of parameters, this marks the rest as keyword parameters.
+const KEYWORDS_FOLLOW: &str = "*";
+
+/// A generated file has a client class in each style.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Style {
+    Blocking,
+    Asyncio,
+}
+
+/// The method of the runtime that a generated method calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RuntimeMethod {
+    Call,
+    Ask,
+    Live,
+    Work,
+}
+
+impl RuntimeMethod {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Call => "_call",
+            Self::Ask => "_ask",
+            Self::Live => "_live",
+            Self::Work => "_work",
+        }
+    }
+}
+
+/// A generated method, which can be written in either [`Style`].
+#[derive(Clone)]
+pub(super) struct Method {
+    name: String,
+    description: Option<String>,
+    parameters: Vec<String>,
+    /// The type of the result.
+    result: String,
+    target: RuntimeMethod,
+    /// The arguments for `target`.
+    arguments: String,
+}
+
+impl Method {
+    /// Returns the live form of a query.
+    pub(super) fn live(&self) -> Self {
+        Self { target: RuntimeMethod::Live, ..self.clone() }
+    }
+
+    /// Returns the live form of the method from [`unnamed_query`]. Both are in the same class, so
+    /// this one needs its own name.
+    pub(super) fn live_with_name(&self, name: String) -> Self {
+        let description = Some("Answers a query now, and whenever the answer changes.".to_owned());
+        Self { name, description, ..self.live() }
+    }
+
+    pub(super) fn source(&self, style: Style) -> String {
+        let is_async = style == Style::Asyncio;
+        let mut keyword = "def";
+        let mut result = self.result.clone();
+        let mut call = format!("self.{}({})", self.target.name(), self.arguments);
+        let body = if self.target == RuntimeMethod::Live {
+            // A live query is not a coroutine in either style. It returns an iterator at once.
+            let iterator = if is_async { "_AsyncLive" } else { "_Live" };
+            result = format!("{iterator}[{result}]");
+            format!("return {call}")
+        } else {
+            if is_async {
+                keyword = "async def";
+                call = format!("await {call}");
+            }
+            match result.as_str() {
+                "None" => call,
+                // The runtime returns `Any`, so only other types need a cast.
+                "Any" => format!("return {call}"),
+                other => format!("return cast({}, {call})", quoted(other)),
+            }
+        };
+        let parameters = if self.parameters.is_empty() {
+            "self".to_owned()
+        } else {
+            format!("\n        self,\n        {},\n    ", self.parameters.join(",\n        "))
+        };
+        let description = match &self.description {
+            Some(description) => docstring(description, "        "),
+            None => String::new(),
+        };
+        let name = &self.name;
+        format!("\n    {keyword} {name}({parameters}) -> {result}:\n{description}        {body}\n")
+    }
+}
+
+/// Returns a method for each named command, or for each named query. Adds their names to `names`.
+pub(super) fn named_functions(
+    types: &mut PythonTypes<'_>,
+    kind: PayloadKind,
+    names: &mut Scope,
+) -> Vec<Method> {
+    let schema = types.schema;
+    let mut methods = Vec::new();
+    for operation in schema.operations_of(kind) {
+        let returned = schema.returned(kind, &operation);
+        let result_hint = format!("{}Result", operation.name.to_upper_camel_case());
+        let result = types.inline(returned.ty, &result_hint);
+        let variant = match returned.variant {
+            Some(name) => quoted(name),
+            None => "None".to_owned(),
+        };
+        let Input { mut parameters, content } = Input::of(types, &operation);
+        let mut arguments = format!("\"/{}\", {content}, {variant}", path_segment(operation.name));
+        let mut target = RuntimeMethod::Ask;
+        if kind == PayloadKind::Command {
+            if !parameters.iter().any(|parameter| parameter == KEYWORDS_FOLLOW) {
+                parameters.push(KEYWORDS_FOLLOW.to_owned());
+            }
+            parameters.push(IDEMPOTENCY_KEY.to_owned());
+            arguments += ", idempotency_key";
+            target = RuntimeMethod::Call;
+        }
+        methods.push(Method {
+            name: names.add(variable_name(operation.name)),
+            description: operation.variant.description.clone(),
+            parameters,
+            result,
+            target,
+            arguments,
+        });
+    }
+    methods
+}
+
+/// Returns the method `run`, for a module whose commands have no names.
+pub(super) fn unnamed_command(types: &mut PythonTypes<'_>, command_type: &str) -> Method {
+    let schema = types.schema;
+    Method {
+        name: "run".to_owned(),
+        description: Some("Runs a command.".to_owned()),
+        parameters: vec![
+            format!("command: {command_type}"),
+            KEYWORDS_FOLLOW.to_owned(),
+            IDEMPOTENCY_KEY.to_owned(),
+        ],
+        result: types.inline(&schema.response, "Response"),
+        target: RuntimeMethod::Call,
+        arguments: "\"\", command, None, idempotency_key".to_owned(),
+    }
+}
+
+/// Returns the method `query`, for a module whose queries have no names.
+pub(super) fn unnamed_query(types: &mut PythonTypes<'_>) -> Method {
+    let schema = types.schema;
+    let result = types.inline(&schema.answer, "Answer");
+    let mut parameters = Vec::new();
+    let mut content = "None";
+    if *schema.resolve(&schema.query) != Type::Null {
+        parameters.push(format!("query: {}", types.inline(&schema.query, "Query")));
+        content = "query";
+    }
+    Method {
+        name: "query".to_owned(),
+        description: Some("Answers a query.".to_owned()),
+        parameters,
+        result,
+        target: RuntimeMethod::Ask,
+        arguments: format!("\"\", {content}, None"),
+    }
+}
+
+/// The parameters of a method, and the expression that builds the content of the call from them.
+struct Input {
+    parameters: Vec<String>,
+    content: String,
+}
+
+impl Input {
+    fn of(types: &mut PythonTypes<'_>, operation: &Operation<'_>) -> Self {
+        let Some(argument) = operation.argument else {
+            return Self { parameters: Vec::new(), content: "ABSENT".to_owned() };
+        };
+        if let Some(object) = ArgumentObject::of(types, argument) {
+            return Self::with_keywords(types, operation.name, &object);
+        }
+        let ty = types.inline(argument, &operation.name.to_upper_camel_case());
+        Self { parameters: vec![format!("value: {ty}")], content: "value".to_owned() }
+    }
+
+    /// Gives each field a keyword parameter. The parameter `extra` takes all other keys.
+    fn with_keywords(types: &mut PythonTypes<'_>, function: &str, object: &ArgumentObject) -> Self {
+        let mut names = Scope::default();
+        let mut parameters = Vec::new();
+        // The entries of the dictionary that is sent.
+        let mut entries = Vec::new();
+        let mut optional_entries = Vec::new();
+        let mut nullable_names = Vec::new();
+        for field in &object.fields {
+            let name_hint = format!("{function} {}", field.name).to_upper_camel_case();
+            let ty = types.inline(&field.ty, &name_hint);
+            let parameter = names.add(variable_name(&field.name));
+            let entry = format!("{}: {parameter}", quoted(&field.name));
+            if field.is_required {
+                parameters.push(format!("{parameter}: {ty}"));
+                entries.push(entry);
+            } else if is_nullable(types, &field.ty) {
+                // `None` is a value of this field, so it cannot stand for an absent one.
+                parameters.push(format!("{parameter}: {ty} = ABSENT"));
+                optional_entries.push(entry);
+                nullable_names.push(quoted(&field.name));
+            } else {
+                parameters.push(format!("{parameter}: {ty} | None = None"));
+                optional_entries.push(entry);
+            }
+        }
+        if !optional_entries.is_empty() {
+            let mut arguments = format!("{{{}}}", optional_entries.join(", "));
+            if !nullable_names.is_empty() {
+                arguments += &format!(", [{}]", nullable_names.join(", "));
+            }
+            entries.push(format!("**_given({arguments})"));
+        }
+        if let Some(other_values) = &object.other_keys {
+            let ty =
+                types.inline(other_values, &format!("{}Extra", function.to_upper_camel_case()));
+            let parameter = names.add("extra");
+            parameters.push(format!("{parameter}: dict[str, {ty}] | None = None"));
+            // These come first, so that they cannot replace a field.
+            entries.insert(0, format!("**({parameter} or {{}})"));
+        }
+        if !parameters.is_empty() {
+            parameters.insert(0, KEYWORDS_FOLLOW.to_owned());
+        }
+        Self { parameters, content: format!("{{{}}}", entries.join(", ")) }
+    }
+}
+
+fn is_nullable(types: &PythonTypes<'_>, ty: &Type) -> bool {
+    types.schema.merge(ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any))
+}
+
+/// The argument of a command or query, if it is a single object.
+struct ArgumentObject {
+    fields: Vec<Field>,
+    /// Type of the values whose keys are not among the fields.
+    other_keys: Option<Type>,
+}
+
+impl ArgumentObject {
+    fn of(types: &PythonTypes<'_>, argument: &Type) -> Option<Self> {
+        let own_fields = types.schema.fields(argument)?;
+        let forms = types.schema.merge(argument);
+        let with_flattened_parts = match &forms[..] {
+            [Form { ty: Type::Object(fields), other_keys }] => {
+                Some(Self { fields: fields.clone(), other_keys: other_keys.clone() })
+            }
+            _ => None,
+        };
+        if types.precision.is_exact() {
+            return with_flattened_parts;
+        }
+        // A loose client knows only the object's own fields, and takes flattened parts unchecked.
+        let is_plain = with_flattened_parts
+            .is_some_and(|whole| whole.fields == own_fields && whole.other_keys.is_none());
+        let other_keys = if is_plain { None } else { Some(Type::Any) };
+        Some(Self { fields: own_fields.to_vec(), other_keys })
+    }
+}
+
+/// The method that starts a worker for one kind of job. The type of its handler depends on the [`Style`].
+pub(super) struct WorkerMethod {
+    name: String,
+    /// The name of the jobs in the module.
+    jobs: String,
+    payload_type: String,
+    attempt_type: String,
+    /// `None` if the module expects no result.
+    result_type: Option<String>,
+}
+
+impl WorkerMethod {
+    /// Returns a method for each kind of job, and defines the type `JobAttempt` for their handlers.
+    pub(super) fn all(types: &mut PythonTypes<'_>) -> Vec<Self> {
+        let attempt_type = types.add_name("JobAttempt");
+        types.define_alias(&attempt_type, "_JobAttempt");
+        let schema = types.schema;
+        let mut names = Scope::default();
+        let mut workers = Vec::new();
+        for (jobs, job) in &schema.jobs {
+            let prefix = jobs.to_upper_camel_case();
+            let payload_type = types.inline(&job.payload, &format!("{prefix}Payload"));
+            let result_type = match &job.result {
+                Type::Null => None,
+                result => Some(types.inline(result, &format!("{prefix}JobResult"))),
+            };
+            workers.push(Self {
+                name: names.add(variable_name(jobs)),
+                jobs: jobs.clone(),
+                payload_type,
+                attempt_type: attempt_type.clone(),
+                result_type,
+            });
+        }
+        workers
+    }
+
+    pub(super) fn in_style(&self, style: Style) -> Method {
+        // If the module expects no result, the handler may return anything.
+        let result = self.result_type.as_deref().unwrap_or("object");
+        let returned = match style {
+            Style::Blocking => result.to_owned(),
+            Style::Asyncio => format!("abc.Awaitable[{result}]"),
+        };
+        let handler =
+            format!("abc.Callable[[{}, {}], {returned}]", self.payload_type, self.attempt_type);
+        let jobs = quoted(&self.jobs);
+        let has_result = if self.result_type.is_some() { "True" } else { "False" };
+        Method {
+            name: self.name.clone(),
+            description: Some("Runs `handler` for each job, until SIGTERM.".to_owned()),
+            parameters: vec![
+                format!("handler: {handler}"),
+                KEYWORDS_FOLLOW.to_owned(),
+                "concurrency: int = 1".to_owned(),
+            ],
+            result: "None".to_owned(),
+            target: RuntimeMethod::Work,
+            arguments: format!("{jobs}, handler, concurrency, has_result={has_result}"),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The names that generated code in Python must avoid.
+//!
+//! Python has no exports, so a type that clashes with any name of the runtime gets a `_`, and programs
+//! see that. Adding a name to one of these lists can therefore break programs.
+
+use heck::ToSnakeCase as _;
+
+use super::names::{Delimiters, Scope, identifier, is_identifier};
+use super::runtime;
+use crate::{Schema, Type};
+
+/// A type with one of these names gets a `_`, although the runtime does not use them.
+const RESERVED_TYPES: &[&str] = &["Iterator"];
+/// Members that every client has, and names that its methods use.
+const RESERVED_MEMBERS: &[&str] =
+    &["query", "session", "requests", "stream", "cast", "idempotency_key"];
+/// Words of the language, and names of types in annotations.
+const KEYWORDS: &[&str] = &[
+    "False", "None", "True", "and", "as", "assert", "async", "await", "bool", "break", "class",
+    "continue", "def", "del", "dict", "elif", "else", "except", "finally", "float", "for", "from",
+    "global", "if", "import", "in", "int", "is", "lambda", "list", "nonlocal", "not", "or", "pass",
+    "raise", "return", "self", "str", "try", "while", "with", "yield",
+];
+/// The modules and built-in functions that the runtime uses under their plain names. It reaches all
+/// others through an alias such as `_builtins`.
+const RUNTIME_GLOBALS: &str = "abc annotations asyncio contextlib copy final functools http io json \
+    os socket ssl time urllib uuid weakref all any bytes classmethod enumerate isinstance iter len max \
+    min next object property repr set super tuple type";
+/// The built-in exceptions of Python, without the suffix `Error`.
+const BUILT_IN_ERRORS: &str = "Arithmetic Assertion Attribute BlockingIO BrokenPipe Buffer \
+    ChildProcess Connection ConnectionAborted ConnectionRefused ConnectionReset EOF \
+    Environment FileExists FileNotFound FloatingPoint IO Import Indentation \
+    Index Interrupted IsADirectory Key Lookup Memory ModuleNotFound Name \
+    NotADirectory NotImplemented OS Overflow Permission ProcessLookup Recursion \
+    Reference Runtime Syntax System Tab Timeout Type UnboundLocal Unicode \
+    UnicodeDecode UnicodeEncode UnicodeTranslate Value ZeroDivision";
+/// The suffixes of the other built-in exceptions.
+const BUILT_IN_SUFFIXES: [&str; 6] =
+    ["Warning", "Exception", "ExceptionGroup", "Exit", "Iteration", "Interrupt"];
+const COMMENTS_AND_STRINGS: &[Delimiters] = &[
+    Delimiters { start: "\"\"\"", end: "\"\"\"" },
+    Delimiters { start: "#", end: "\n" },
+    Delimiters { start: "\"", end: "\"" },
+    Delimiters { start: "'", end: "'" },
+];
+
+// Methods and types of a module may hide the plain names of these.
+pub(super) const TUPLE: &str = "_builtins.tuple";
+pub(super) const PROPERTY: &str = "_builtins.property";
+pub(super) const NEVER: &str = "_typing.Never";
+
+/// An import that a client has only if its generated code uses the name.
+struct OptionalImport {
+    name: &'static str,
+    line: &'static str,
+}
+
+const OPTIONAL_IMPORTS: [OptionalImport; 6] = [
+    OptionalImport { name: NEVER, line: "import typing as _typing" },
+    OptionalImport { name: "Literal", line: "from typing import Literal" },
+    OptionalImport { name: "NotRequired", line: "from typing import NotRequired" },
+    OptionalImport { name: "TypeAlias", line: "from typing import TypeAlias" },
+    OptionalImport { name: "TypedDict", line: "from typing import TypedDict" },
+    OptionalImport { name: "final", line: "from typing import final" },
+];
+
+/// Returns the import lines that generated `code` needs.
+pub(super) fn imports_for(code: &str) -> Vec<&'static str> {
+    let needed = OPTIONAL_IMPORTS.into_iter().filter(|import| code.contains(import.name));
+    needed.map(|import| import.line).collect()
+}
+
+/// Returns a scope with all names that a type of this module cannot have.
+pub(super) fn taken_for_types(schema: &Schema) -> Scope {
+    let mut scope = runtime_names();
+    for word in KEYWORDS.iter().chain(RESERVED_MEMBERS) {
+        scope.reserve(word);
+    }
+    // A method or a parameter would hide a type of the same name.
+    scope.reserve("run");
+    scope.reserve("extra");
+    schema.visit(&mut |_, ty| match ty {
+        Type::Constant(name) => scope.reserve(&variable_name(name)),
+        Type::Object(fields) => {
+            for field in fields {
+                scope.reserve(&variable_name(&field.name));
+            }
+        }
+        _ => {}
+    });
+    scope
+}
+
+/// Returns the global names that the runtime needs.
+fn runtime_names() -> Scope {
+    let runtime = runtime::python(&OPTIONAL_IMPORTS.map(|import| import.line));
+    let mut scope = Scope::of_code(&runtime, COMMENTS_AND_STRINGS);
+    // The words in lower case are local variables, except for those in the list.
+    scope.taken.retain(|name| !name.starts_with(char::is_lowercase));
+    for name in RUNTIME_GLOBALS.split(' ') {
+        scope.reserve(name);
+    }
+    scope
+}
+
+/// Returns true if Python may have a built-in with this name.
+pub(super) fn may_be_built_in(name: &str) -> bool {
+    let is_built_in_error = name
+        .strip_suffix("Error")
+        .is_some_and(|stem| BUILT_IN_ERRORS.split(' ').any(|known| known == stem));
+    is_built_in_error
+        || name.starts_with(|char: char| char.is_ascii_lowercase())
+        || ["Ellipsis", "NotImplemented"].contains(&name)
+        || BUILT_IN_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Returns true if a class can have an attribute with exactly this name.
+pub(super) fn is_attribute_name(name: &str) -> bool {
+    is_identifier(name) && name.is_ascii() && !KEYWORDS.contains(&name) && !name.starts_with("__")
+}
+
+/// Returns the name of the method or parameter for a name in the module.
+pub(super) fn variable_name(name: &str) -> String {
+    let member = identifier(&name.to_snake_case(), RESERVED_MEMBERS);
+    identifier(&member, KEYWORDS)
+}
+
+pub(super) fn type_name(name: &str) -> String {
+    identifier(name, RESERVED_TYPES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A new name here would rename a type that programs use. Begin it with `_` instead.
+    #[test]
+    fn runtime_takes_no_further_names_from_modules() {
+        let mut names = runtime_names().taken;
+        names.retain(|name| name.starts_with(char::is_uppercase));
+        assert_eq!(
+            Vec::from_iter(names).join(" "),
+            "ABSENT ADVICE Any Exception False Generic Literal None NotRequired OSError Quorate \
+             QuorateError SILENCE_MAX Self True TypeAlias TypeVar TypedDict ValueError"
+        );
+    }
+}

@@ -1,0 +1,183 @@
+// One request to `/v1/live`. It sends a fixed set of queries, and the node answers with a stream of
+// events. The first event has the answers to all queries, and each later event has those that changed.
+//
+// A request is *opening* until its first event, and *following* from then on. It ends when it fails, or
+// when it is *cancelled*.
+//
+// A request cannot change its queries. So it becomes *outdated* when the program begins or ends a
+// query, and is cancelled to make way for a new request. But an opening request first gets its answers.
+// Otherwise a program that begins queries faster than a round trip would never get any.
+
+import {
+  AttemptFailure,
+  connectionFailure,
+  harmlessFailure,
+  QuorateError,
+  readErrorResponse,
+} from "./errors.ts";
+import type { LiveConnection, LiveSubscription } from "./live.ts";
+import { reservePageConnection } from "./page-connections.ts";
+import { isPage } from "./platform.ts";
+import { isObject, parse } from "./shapes.ts";
+import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+
+/** A query as JSON, and the subscriptions that get its answers. */
+interface RequestedQuery {
+  readonly query: string;
+  readonly subscriptions: readonly LiveSubscription[];
+}
+
+interface LiveRequestOptions {
+  /** Milliseconds in which the node must send the head of its response. */
+  readonly responseTime: number;
+  /** True if the token has expired during the previous request. */
+  readonly needsNewToken: boolean;
+  /** Is called after the subscriptions have got the answers of an event. */
+  readonly onAnswers: (index: number) => void;
+}
+
+/** Tells how a request has ended. */
+interface LiveRequestEnd {
+  /** `undefined` if the request was cancelled. */
+  failure: AttemptFailure | undefined;
+  /** Time of the node's last bytes. `undefined` if the request has brought no answers. */
+  lastHeard: number | undefined;
+  /** True if the first answers came while the request still had exactly the wanted queries. */
+  wasUpToDate: boolean;
+  /** True if the node has not responded within `responseTime`. */
+  wasSilent: boolean;
+  hasTokenExpired: boolean;
+}
+
+class LiveRequest {
+  private readonly connection: LiveConnection;
+  private readonly url: string;
+  /** The body of the request and its events name each query by its position in this list. */
+  private readonly queries: readonly RequestedQuery[];
+  private readonly options: LiveRequestOptions;
+  /** Log index of the answers that the program has seen before this request. */
+  private readonly shownIndex: number;
+  private readonly abort = new AbortController();
+  private isOpening = true;
+  private isOutdated = false;
+  private isCancelled = false;
+  private readonly end: LiveRequestEnd = {
+    failure: undefined,
+    lastHeard: undefined,
+    wasUpToDate: false,
+    wasSilent: false,
+    hasTokenExpired: false,
+  };
+
+  constructor(
+    connection: LiveConnection,
+    url: string,
+    queries: readonly RequestedQuery[],
+    options: LiveRequestOptions,
+  ) {
+    this.connection = connection;
+    this.url = url;
+    this.queries = queries;
+    this.options = options;
+    this.shownIndex = connection.index;
+  }
+
+  /** Cancels the request as soon as it has brought its first answers. */
+  markOutdated(): void {
+    this.isOutdated = true;
+    if (!this.isOpening) this.cancel();
+  }
+
+  cancel(): void {
+    this.isCancelled = true;
+    this.abort.abort();
+  }
+
+  /** Sends the request, and delivers its answers until it ends. Never throws. */
+  async run(): Promise<LiveRequestEnd> {
+    const firstAnswerTimer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
+    const responseTimer = setTimeout(() => {
+      this.end.wasSilent = true;
+      this.abort.abort();
+    }, this.options.responseTime);
+
+    let socket: EventSocket | undefined;
+    let failure = harmlessFailure("timeout", `the stream of ${this.url} has ended`, "attempt");
+    try {
+      socket = await this.connect();
+      clearTimeout(responseTimer);
+      for await (const event of serverSentEvents(socket)) {
+        if (this.isCancelled) break;
+        if (event.type === "end") throw this.readEndEvent(event.data);
+        // Only events without a type have answers. A later release may add further types.
+        if (event.type !== "") continue;
+        this.deliver(event);
+        if (this.isOpening) {
+          clearTimeout(firstAnswerTimer);
+          this.beginFollowing();
+        }
+      }
+    } catch (error) {
+      failure = this.failureOf(error);
+    }
+    clearTimeout(firstAnswerTimer);
+    clearTimeout(responseTimer);
+    this.abort.abort();
+
+    if (!this.isCancelled) this.end.failure = failure;
+    if (!this.isOpening) this.end.lastHeard = socket?.lastHeard;
+    return this.end;
+  }
+
+  private async connect(): Promise<EventSocket> {
+    const { url, abort } = this;
+    const { link } = this.connection;
+    if (isPage) await reservePageConnection(link, url, abort.signal);
+    const entries = this.queries.map(({ query }, position) => `"${position}":${query}`);
+    const request = { url: `${url}/v1/live`, body: `{${entries.join(",")}}`, signal: abort.signal };
+    const response = await link.transport.post(request, { wasRefused: this.options.needsNewToken });
+    return { url, response, abort };
+  }
+
+  private beginFollowing(): void {
+    this.isOpening = false;
+    this.end.wasUpToDate = !this.isOutdated;
+    if (this.isOutdated) this.cancel();
+  }
+
+  /** Gives all answers of an event to their subscriptions, before any loop continues. */
+  private deliver(event: ServerEvent): void {
+    const index = Number(event.id);
+    if (index < this.shownIndex) {
+      const message = `${this.url} has older data than was shown; the cluster may have been restored`;
+      throw harmlessFailure("older-data", message, "node");
+    }
+    const results = parse(event.data);
+    this.connection.index = Math.max(this.connection.index, index);
+    for (const [position, result] of Object.entries(isObject(results) ? results : {})) {
+      if (!isObject(result)) continue;
+      for (const subscription of this.queries[Number(position)]?.subscriptions ?? []) {
+        if (!subscription.hasEnded) subscription.receive(result);
+      }
+    }
+    this.options.onAnswers(index);
+  }
+
+  /** A node ends a stream with an event whose data is a problem. */
+  private readEndEvent(data: string): AttemptFailure {
+    const problem = parse(data) as { status?: unknown } | null;
+    const status = Number(problem?.status);
+    const { type, message } = readErrorResponse(status, data);
+    this.end.hasTokenExpired = status === 401;
+    const isRetried = this.end.hasTokenExpired || status >= 500;
+    return harmlessFailure(type, message, isRetried ? "attempt" : "call");
+  }
+
+  private failureOf(error: unknown): AttemptFailure {
+    if (error instanceof AttemptFailure) return error;
+    if (error instanceof QuorateError) return harmlessFailure(error.type, error.message, "call");
+    return connectionFailure(this.url, error);
+  }
+}
+
+export { LiveRequest, type LiveRequestEnd };

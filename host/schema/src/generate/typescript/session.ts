@@ -1,0 +1,230 @@
+// A session with the cluster, and the stream through which the module sends its requests.
+//
+// A session is in one of four states:
+//
+// - *Unused*: no stream has been opened, and commands belong to no session.
+// - *Opening*: the first stream is connecting. Commands wait, because they belong to the session.
+// - *Open*: the session outlasts any number of connections. Each new connection continues after the
+//   last event that the program has handled.
+// - *Closed*: after `close`. The next stream begins a new session.
+
+import type { Options, QuorateStreamOptions } from "./client.ts";
+import { QuorateError } from "./errors.ts";
+import { cancelCloseAtExit, closeAtExit } from "./exit.ts";
+import type { ClusterLink } from "./link.ts";
+import { reservePageConnection } from "./page-connections.ts";
+import { beforeReturn, isPage, setBackgroundTimeout, sleep } from "./platform.ts";
+import { tryEachNode } from "./retries.ts";
+import { decode, parse, shapeOf } from "./shapes.ts";
+import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+
+/** Time limit for closing a session, in milliseconds. */
+const CLOSE_TIME_MAX = 3_000;
+/** Time for which the cluster keeps a session without a stream, in milliseconds. */
+const SESSION_TIMEOUT = 90_000;
+/** Time in which a new session may still open after the program has cancelled it, in milliseconds. */
+const OPENING_GRACE_TIME = 1_000;
+/** Backoff after a connection that has brought no event, in milliseconds. */
+const RECONNECT_BACKOFF = 100;
+/**
+ * A worker acknowledges only every fifth request, because each acknowledgement is an entry of the log.
+ * It covers all earlier requests, and a node sends up to 10 requests ahead.
+ */
+const WORKER_ACKNOWLEDGES_EVERY = 5;
+
+/** The progress of a reader, which can outlast one loop over the events. */
+interface StreamCursor {
+  /** The id of the last event that the reader has handled. Empty before the first one. */
+  lastEventId: string;
+}
+
+class LinkSession {
+  /** Value of the header `Quorate-Session`. Empty until the first stream has opened. */
+  id = "";
+  /** Value of the header `Quorate-Capability`, with which the session is created. */
+  capabilities = "";
+  /** True if this is the session of a worker for typed jobs. */
+  isWorker = false;
+  /** Is set while the session is opening, and never rejects. */
+  opening: Promise<void> | undefined;
+  /** Is set while the session is closed. */
+  private closing: Promise<void> | undefined;
+  private readonly link: ClusterLink;
+  /** Each of these stops one loop of `requests`. */
+  private readonly loops = new Set<AbortController>();
+
+  constructor(link: ClusterLink) {
+    this.link = link;
+  }
+
+  /**
+   * Returns the module's requests to this session. `command` is sent once the stream is open. With
+   * `closesAtEnd`, the session ends with the loop.
+   */
+  requests<N>(
+    command: unknown,
+    options: QuorateStreamOptions,
+    { closesAtEnd }: { closesAtEnd: boolean },
+  ): AsyncGenerator<N, void, void> {
+    const stop = new AbortController();
+    const close = () => this.closeQuietly();
+    // True while the program waits for the next request, and false while it handles one.
+    let isWaiting = false;
+
+    async function* loop(session: LinkSession): AsyncGenerator<N, void, void> {
+      if (options.signal?.aborted) return;
+      options.signal?.addEventListener("abort", close);
+      session.loops.add(stop);
+      try {
+        isWaiting = true;
+        for await (const data of session.events(command, { ...options, signal: stop.signal })) {
+          isWaiting = false;
+          yield decode(parse(data), shapeOf("request")) as N;
+          isWaiting = true;
+        }
+      } catch (error) {
+        if (!stop.signal.aborted) throw error;
+      } finally {
+        isWaiting = false;
+        session.loops.delete(stop);
+        options.signal?.removeEventListener("abort", close);
+        if (closesAtEnd || stop.signal.aborted) await close();
+        else session.forgetAfterExpiry();
+      }
+    }
+
+    return beforeReturn(loop(this), () => {
+      if (isWaiting) void close();
+    });
+  }
+
+  /** Ends all loops of `requests`, and closes the session in the cluster. */
+  close(): Promise<void> {
+    for (const loop of this.loops) loop.abort();
+    this.closing ??= Promise.resolve(this.opening).then(() => endSession(this.link, this.id));
+    cancelCloseAtExit(this);
+    return this.closing;
+  }
+
+  /** Never fails, because a session that cannot be closed expires anyway. */
+  closeQuietly(): Promise<void> {
+    return this.close().catch(() => {});
+  }
+
+  /** Lets the garbage collector free this session once it has expired in the cluster. */
+  private forgetAfterExpiry(): void {
+    setBackgroundTimeout(() => {
+      if (this.loops.size === 0) cancelCloseAtExit(this);
+    }, SESSION_TIMEOUT);
+  }
+
+  /** Returns the data of the session's events, through one connection after another. */
+  async *events(
+    command: unknown,
+    options: Options & { signal: AbortSignal },
+    cursor: StreamCursor = { lastEventId: "" },
+  ): AsyncGenerator<string, void, void> {
+    if (this.closing !== undefined) {
+      await this.closing.catch(() => {});
+      this.closing = undefined;
+      this.id = "";
+    }
+    const { signal } = options;
+    let unsentCommand = command;
+    while (!signal.aborted) {
+      const socket = await this.connect(cursor.lastEventId, options);
+      const lastIdBefore = cursor.lastEventId;
+      const disconnect = () => socket.abort.abort();
+      signal.addEventListener("abort", disconnect);
+      try {
+        if (signal.aborted) return;
+        closeAtExit(this);
+        if (unsentCommand !== undefined) await this.link.call("", unsentCommand, options);
+        unsentCommand = undefined;
+        for await (const event of serverSentEvents(socket)) {
+          yield event.data;
+          cursor.lastEventId = event.id;
+          if (!this.needsAcknowledgement(event.id)) continue;
+          // If this fails, the next connection begins after the event, which acknowledges it too.
+          const isAcknowledged = await this.acknowledge(socket, event.id);
+          if (!isAcknowledged) break;
+        }
+      } finally {
+        signal.removeEventListener("abort", disconnect);
+        disconnect();
+      }
+      this.link.node += 1;
+      if (cursor.lastEventId === lastIdBefore) await sleep(RECONNECT_BACKOFF, signal);
+    }
+  }
+
+  /** Opens a stream at any node. The first stream creates the session. */
+  private connect(lastEventId: string, options: Options): Promise<EventSocket> {
+    const { link } = this;
+    const isNew = this.id === "";
+    const headers = {
+      "last-event-id": lastEventId,
+      "quorate-session": this.id,
+      "quorate-capability": isNew ? this.capabilities : "",
+    };
+    const attempt = async (url: string, abort: AbortController): Promise<EventSocket> => {
+      const { signal } = abort;
+      if (isPage) await reservePageConnection(link, url, signal);
+      const request = { url: `${url}/v1/stream?ack=client`, headers, signal };
+      const response = await link.transport.post(request);
+      this.id = response.headers.get("quorate-session") ?? "";
+      return { url, response, abort };
+    };
+    if (!isNew) return tryEachNode(link, options, attempt);
+
+    // Only the response has the id of a new session, and without the id the session cannot be closed.
+    // With capabilities, it would then get work until it expires. So the client waits longer for it.
+    const isPatient = this.capabilities !== "";
+    const graceTime = OPENING_GRACE_TIME;
+    const connecting = tryEachNode(link, options, attempt, { graceTime, isPatient });
+    const endOpening = () => {
+      if (this.opening === opening) this.opening = undefined;
+    };
+    const opening: Promise<void> = connecting.then(endOpening, endOpening);
+    this.opening = opening;
+    return connecting;
+  }
+
+  private needsAcknowledgement(eventId: string): boolean {
+    if (!this.isWorker) return true;
+    // An id ends with the number of the request, after a dot.
+    const number = Number(eventId.slice(eventId.lastIndexOf(".") + 1));
+    return number % WORKER_ACKNOWLEDGES_EVERY === 0;
+  }
+
+  /** Returns false if the node no longer serves the stream. */
+  private async acknowledge({ url, abort }: EventSocket, id: string): Promise<boolean> {
+    const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
+    try {
+      const body = JSON.stringify({ id });
+      await this.link.transport.post({ url: `${url}/v1/ack`, body, signal: abort.signal });
+      return true;
+    } catch {
+      return false;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+}
+
+/** Tells the cluster to close the session with this id. */
+async function endSession(link: ClusterLink, id: string): Promise<void> {
+  if (id === "") return;
+  const headers = { "quorate-session": id };
+  const attempt = (url: string, { signal }: AbortController) =>
+    link.transport.post({ url: `${url}/v1/close`, headers, signal, keepalive: true });
+  try {
+    await tryEachNode(link, { timeout: CLOSE_TIME_MAX }, attempt);
+  } catch (error) {
+    const isOldNode = error instanceof QuorateError && error.type === "not-found";
+    // An old node cannot close sessions, so the session expires instead.
+    if (!isOldNode) throw error;
+  }
+}
+
+export { CLOSE_TIME_MAX, endSession, LinkSession, type StreamCursor };

@@ -1,0 +1,160 @@
+//! Writes the types of a module in TypeScript.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::names::is_identifier;
+use super::source_text::{comment_lines, quoted, union};
+use super::{Precision, is_wide};
+use crate::{Field, Schema, Type};
+
+/// A type or class at the top level of the generated file.
+pub(super) struct Declared {
+    /// `"export "`, or empty if a statement at the end of the file exports it under a different name.
+    pub(super) export: &'static str,
+    /// Its name inside the file.
+    pub(super) name: String,
+}
+
+pub(super) struct TypeScriptTypes<'a> {
+    pub(super) schema: &'a Schema,
+    pub(super) precision: Precision,
+    /// The declaration of each named type, by its name in the schema.
+    pub(super) names: BTreeMap<&'a str, Declared>,
+}
+
+impl TypeScriptTypes<'_> {
+    /// Returns the definitions of all named types.
+    pub(super) fn definitions(&self) -> String {
+        let mut text = String::new();
+        for (schema_name, definition) in &self.schema.types {
+            let Declared { export, name } = &self.names[schema_name.as_str()];
+            if self.precision.is_date(definition) {
+                // The description would speak of microseconds.
+                let _ = write!(text, "{export}type {name} = QuorateDate;\n\n");
+            } else {
+                let comment = doc_comment(definition.description.as_deref(), "");
+                let ty = self.multiline(&definition.ty);
+                let _ = write!(text, "{comment}{export}type {name} ={ty};\n\n");
+            }
+        }
+        text
+    }
+
+    /// Writes a type with a line and a comment for each field or variant. The result begins with a
+    /// space or a line break.
+    fn multiline(&self, ty: &Type) -> String {
+        let mut lines = String::new();
+        match ty {
+            Type::Object(fields) if !fields.is_empty() => {
+                for field in fields {
+                    let comment = doc_comment(field.description.as_deref(), "  ");
+                    let _ = writeln!(lines, "{comment}  {};", self.property(field));
+                }
+                format!(" {{\n{lines}}}")
+            }
+            Type::OneOf(variants) if !variants.is_empty() => {
+                for variant in variants {
+                    let comment = doc_comment(variant.description.as_deref(), "  ");
+                    let _ = write!(lines, "\n{comment}  | {}", self.inline(&variant.ty));
+                }
+                lines
+            }
+            other => format!(" {}", self.inline(other)),
+        }
+    }
+
+    /// Writes a type on one line.
+    pub(super) fn inline(&self, ty: &Type) -> String {
+        let is_exact = self.precision.is_exact();
+        match ty {
+            Type::Any => "unknown".to_owned(),
+            Type::Null => "null".to_owned(),
+            Type::Boolean => "boolean".to_owned(),
+            Type::Integer { .. } if is_exact && is_wide(ty) => "bigint".to_owned(),
+            Type::Integer { min, max } if is_exact && min == max => min.to_string(),
+            Type::Integer { .. } | Type::Number => "number".to_owned(),
+            Type::Text => "string".to_owned(),
+            Type::Constant(text) => quoted(text),
+            Type::List(item) => format!("Array<{}>", self.inline(item)),
+            Type::Tuple(items) => {
+                let items: Vec<String> = items.iter().map(|item| self.inline(item)).collect();
+                format!("[{}]", items.join(", "))
+            }
+            Type::Map(value) => self.object(&[], Some(value)),
+            Type::Object(fields) => self.object(fields, None),
+            Type::Named(name) => self.names[name.as_str()].name.clone(),
+            Type::OneOf(variants) => {
+                union(variants.iter().map(|variant| self.inline(&variant.ty)), "never")
+            }
+            Type::All(_) => self.flattened(ty),
+        }
+    }
+
+    /// Writes a type with flattened parts as the union of its forms.
+    fn flattened(&self, ty: &Type) -> String {
+        let mut alternatives = Vec::new();
+        for form in self.schema.merge(ty) {
+            alternatives.push(match &form.ty {
+                Type::Object(fields) => self.object(fields, form.other_keys.as_ref()),
+                other => self.inline(other),
+            });
+        }
+        // A loose client also allows every value of the outline.
+        if !self.precision.is_exact() {
+            alternatives.push(match ty.outline() {
+                // This allows the same values as `unknown`, but editors still suggest the fields.
+                Type::Any => "NonNullable<unknown> | null | undefined".to_owned(),
+                other => self.inline(other),
+            });
+        }
+        union(alternatives, "never")
+    }
+
+    /// `other_keys` is the type of the values whose keys are not among the fields.
+    fn object(&self, fields: &[Field], other_keys: Option<&Type>) -> String {
+        let mut members: Vec<String> = fields.iter().map(|field| self.property(field)).collect();
+        if let Some(other_values) = other_keys {
+            members.push(self.index_signature(fields, other_values));
+        }
+        if members.is_empty() {
+            return "Record<string, never>".to_owned();
+        }
+        format!("{{ {} }}", members.join("; "))
+    }
+
+    /// Unlike `Record`, an index signature can be recursive. But it must allow the fields too.
+    fn index_signature(&self, fields: &[Field], other_values: &Type) -> String {
+        let mut types: Vec<String> = fields.iter().map(|field| self.inline(&field.ty)).collect();
+        types.push(self.inline(other_values));
+        if fields.iter().any(|field| !field.is_required) {
+            types.push("undefined".to_owned());
+        }
+        format!("[key: string]: {}", union(types, "never"))
+    }
+
+    fn property(&self, field: &Field) -> String {
+        let needs_quotes = !is_identifier(&field.name) || !field.name.is_ascii();
+        let name = if needs_quotes { quoted(&field.name) } else { field.name.clone() };
+        let optional = if field.is_required { "" } else { "?" };
+        format!("{name}{optional}: {}", self.inline(&field.ty))
+    }
+}
+
+/// Returns a documentation comment with a line break at its end, or nothing without a description.
+pub(super) fn doc_comment(description: Option<&str>, indentation: &str) -> String {
+    // A description must not end the comment, or give the compiler an order like `@ts-expect-error`.
+    let text = description.unwrap_or_default().replace("*/", "* /").replace("@ts-", "ts-");
+    match &comment_lines(&text)[..] {
+        [] => String::new(),
+        [line] => format!("{indentation}/** {line} */\n"),
+        lines => {
+            let mut comment = format!("{indentation}/**\n");
+            for line in lines {
+                comment += format!("{indentation} * {line}").trim_end();
+                comment.push('\n');
+            }
+            format!("{comment}{indentation} */\n")
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The kinds of payloads, as a schema names and pairs them.
+
+use quorate_core::module::PayloadKind;
+
+/// The kinds of payloads with which a client calls a module.
+pub(crate) const CALL_KINDS: [PayloadKind; 2] = [PayloadKind::Command, PayloadKind::Query];
+
+/// Returns the word for a kind, which is also its key in the JSON of a schema. A schema has no key
+/// `error`, because errors have no common type.
+pub(crate) fn kind_name(kind: PayloadKind) -> &'static str {
+    match kind {
+        PayloadKind::Command => "command",
+        PayloadKind::Response => "response",
+        PayloadKind::Query => "query",
+        PayloadKind::Answer => "answer",
+        PayloadKind::Request => "request",
+        PayloadKind::Error => "error",
+    }
+}
+
+pub(crate) fn is_sent_by_client(kind: PayloadKind) -> bool {
+    CALL_KINDS.contains(&kind)
+}
+
+/// Returns the kind of payload that a command or a query returns.
+pub(crate) fn result_kind(call: PayloadKind) -> PayloadKind {
+    if call == PayloadKind::Query { PayloadKind::Answer } else { PayloadKind::Response }
+}

@@ -1,0 +1,116 @@
+//! Runs the two steps of the check, first over the descriptions and then over the rows, and turns their findings into
+//! errors and warnings.
+
+use std::collections::BTreeSet;
+
+use quorate_core::state::Fault;
+use quorate_core::stored_modules;
+
+use crate::change::{Cause, DataChange, Finding};
+use crate::collections;
+use crate::description::Collection;
+use crate::pair::Pair;
+use crate::remedy::remedy;
+use crate::rows::RowComparison;
+
+/// The result of the check.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    /// Reasons to refuse the new module.
+    pub changes: Vec<DataChange>,
+    /// Says what was not compared.
+    pub warnings: Vec<String>,
+    /// True if rows were left out that may have lost values.
+    pub is_unfinished: bool,
+    /// True if a migration that the module's author wrote runs. Otherwise the activation leaves all rows as they are.
+    pub migrates: bool,
+}
+
+/// A collection whose rows must be compared.
+struct RowSearch<'a> {
+    old: Option<&'a Collection>,
+    new: &'a Collection,
+    /// Fields and variants that the new type lacks. They are reported only if the search does not finish. Otherwise
+    /// the rows have shown whether any value is lost.
+    suspects: Vec<Finding>,
+}
+
+pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
+    let mut comparison = Comparison::default();
+    let mut found = collections::find_removed(pair)?;
+    let mut searches = compare_descriptions(pair, &mut found)?;
+
+    // Time may run out, so search the collections with suspects first.
+    searches.sort_by_key(|search| search.suspects.is_empty());
+    let mut unfinished = Vec::new();
+    for RowSearch { old, new, suspects } in searches {
+        let rows = RowComparison::new(pair, old, new).run()?;
+        found.extend(rows.found);
+        for path in rows.unknown_defaults {
+            let warning = format!("rows leave out {path}, and its default could not be compared");
+            comparison.warnings.push(warning);
+        }
+        if !rows.is_finished {
+            found.extend(suspects);
+            unfinished.push(new.name.as_str());
+        }
+    }
+
+    report_findings(pair, found, &mut comparison);
+    if !unfinished.is_empty() {
+        let names = unfinished.join(", ");
+        comparison
+            .warnings
+            .push(format!("only some rows were searched for lost values in: {names}"));
+        comparison.is_unfinished = true;
+    }
+    if !pair.new.is_described && !stored_modules::is_data_empty(pair.upgrade.after)? {
+        let text = "the new module does not describe its types, so keys, units and timers were not compared";
+        comparison.warnings.push(text.to_owned());
+    }
+    Ok(comparison)
+}
+
+/// Adds to `found` the changes that the descriptions prove. Returns the collections whose rows may show more.
+fn compare_descriptions<'a>(
+    pair: &Pair<'a>,
+    found: &mut Vec<Finding>,
+) -> Result<Vec<RowSearch<'a>>, Fault> {
+    let mut searches = Vec::new();
+    for new in &pair.new.description.collections {
+        let old = collections::source_of(pair, new)?;
+        let mut findings = collections::compare(pair, old, new)?;
+        findings.retain(|finding| !pair.is_dropped(finding));
+        let (suspects, proven): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|finding| finding.cause == Cause::Unchecked);
+        // A codec without field names cannot show more than the changed types have shown.
+        let rows_may_show_more = proven.is_empty() || new.is_json();
+        if rows_may_show_more && !new.is_timers() && !new.is_derived() {
+            searches.push(RowSearch { old, new, suspects });
+        }
+        found.extend(proven);
+    }
+    Ok(searches)
+}
+
+/// Reports the first finding for each path, unless the new module drops this data on purpose.
+fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Comparison) {
+    let mut reported_paths = BTreeSet::new();
+    for finding in found {
+        if pair.is_dropped(&finding) || !reported_paths.insert(finding.path.clone()) {
+            continue;
+        }
+        // After a rollback, the next deployment is expected to find the data of the withdrawn module.
+        let is_expected = finding.cause == Cause::Leftover && pair.follows_rollback;
+        let change = DataChange {
+            text: finding.text(),
+            remedy: remedy(&finding, &pair.new.description.language, pair.is_rollback),
+            place: finding.path,
+        };
+        if is_expected {
+            comparison.warnings.push(change.to_string());
+        } else {
+            comparison.changes.push(change);
+        }
+    }
+}

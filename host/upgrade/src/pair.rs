@@ -1,0 +1,30 @@
+//! The context that all steps of a comparison share: the two modules, and how they relate.
+
+use crate::change::Finding;
+use crate::upgrade::Upgrade;
+use crate::version::Version;
+
+/// The two versions of an [`Upgrade`]. At least one of them describes its types.
+pub(crate) struct Pair<'a> {
+    pub(crate) upgrade: &'a Upgrade<'a>,
+    pub(crate) old: &'a Version<'a>,
+    pub(crate) new: &'a Version<'a>,
+    /// The new module has been active before.
+    pub(crate) is_rollback: bool,
+    /// The old module came back by a rollback, which may have left data of the module that it replaced.
+    pub(crate) follows_rollback: bool,
+    /// The new module has a higher state version.
+    pub(crate) migrates_up: bool,
+    pub(crate) old_state_version: u32,
+}
+
+impl Pair<'_> {
+    pub(crate) fn are_both_described(&self) -> bool {
+        self.old.is_described && self.new.is_described
+    }
+
+    /// Returns true if the new module declares that it drops this data on purpose.
+    pub(crate) fn is_dropped(&self, finding: &Finding) -> bool {
+        finding.cause.is_droppable() && self.new.description.dropped.contains(&finding.path)
+    }
+}

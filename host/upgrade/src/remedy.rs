@@ -1,0 +1,90 @@
+//! Tells a module's author how to fix a finding, with code in the module's own language.
+
+use crate::change::{Cause, Finding};
+
+/// The code for three remedies, in one language.
+struct Snippets {
+    /// Lets a renamed field keep its values.
+    alias: String,
+    /// Renames a collection in a migration.
+    rename: String,
+    /// Declares that the data is dropped on purpose.
+    dropped: String,
+}
+
+impl Snippets {
+    fn new(language: &str, path: &str) -> Option<Self> {
+        let field = path.rsplit('.').next().unwrap_or_default();
+        match language {
+            "rust" => Some(Self {
+                alias: format!("#[serde(alias = {field:?})]"),
+                rename: format!("cx.rename_collection({path:?}, ..)"),
+                dropped: format!("dropped({path:?}) to #[module(..)]"),
+            }),
+            "typescript" => Some(Self {
+                alias: format!(".alias({field:?})"),
+                rename: format!("renameFrom(cx, {path:?})"),
+                dropped: format!("dropped: [{path:?}] to defineModule"),
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// `language` is that of the new module.
+pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> String {
+    let path = &finding.path;
+    // A rollback activates an existing file, whose code cannot be changed.
+    let snippets = if is_rollback { None } else { Snippets::new(language, path) };
+    let Some(Snippets { alias, rename, dropped }) = snippets else {
+        return "deploy a corrected module that keeps this data".to_owned();
+    };
+    match finding.cause {
+        Cause::RemovedCollection => {
+            format!("to rename it, call {rename} in a migration. To drop it, add {dropped}")
+        }
+        Cause::RemovedTimers => {
+            format!("to rename them, give the new ones .alias({path:?}). To drop them, add {dropped}")
+        }
+        Cause::RemovedField | Cause::Unchecked => {
+            format!("to rename it, give the new field {alias}. To drop it, add {dropped}")
+        }
+        Cause::Forgotten => {
+            format!("read it with the old type, and keep it. To drop it, add {dropped}")
+        }
+        Cause::Leftover => "use another name, or delete this data in a migration".into(),
+        Cause::LateUpgrade(_) => {
+            "give a new upgrade a new state version, and let migrations write through the table itself".into()
+        }
+        Cause::Undefined => "if null is wrong there, replace it in a migration".into(),
+        Cause::Moved(_) => {
+            format!("keep the order, and rename with {alias}; or convert the values in a migration")
+        }
+        Cause::TimerKey { .. } => {
+            "keep these timers until they have fired, and give the new ones another name".into()
+        }
+        Cause::Kind { .. } | Cause::Key { .. } => {
+            "use a new name, and move the data there in a migration".into()
+        }
+        Cause::Meaning { .. } | Cause::Value { .. } | Cause::Bytes | Cause::Uncompared => {
+            "keep the type with its defaults and aliases, or convert the values in a migration".into()
+        }
+    }
+}
+
+/// Returns the remedy for a value that a module in `language` cannot decode.
+pub fn unreadable_hint(language: &str) -> &'static str {
+    match language {
+        "rust" => {
+            "give a new field #[serde(default)], and a renamed one #[serde(alias = \"old\")]; or increase \
+             the state version, and convert all values in a migration"
+        }
+        "typescript" => {
+            "give a new field .optional() or .default(..), and a renamed one .alias(\"old\"); or increase \
+             stateVersion, and convert all values in migrateFrom"
+        }
+        _ => {
+            "give new fields a default, or increase the state version, and convert all values in a migration"
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Learns what it can about a module that does not describe its types: one from release 0.1.2 or earlier, or one that
+//! uses neither of the libraries.
+//!
+//! Such a module may still have the export that checks its data. Running that check on single entries shows which
+//! collections the module knows, and which fields it reads.
+
+use std::collections::BTreeSet;
+
+use quorate_core::state::Fault;
+use serde_json::{Value, json};
+
+use crate::change::{Cause, DataPath, Finding};
+use crate::description::{Collection, Namespace, Type};
+use crate::entries::{self, Entry};
+use crate::json::{is_empty, member_pointer, parse, to_row, version_of};
+use crate::upgrade::Upgrade;
+use crate::values::ValueComparison;
+use crate::version::Version;
+
+/// Adds to the description of `module` the stored collections and timers that it seems to know. `other` is the other
+/// module of the upgrade, which does describe its types.
+pub(crate) fn guess_collections(
+    upgrade: &Upgrade<'_>,
+    module: &mut Version<'_>,
+    other: &Version<'_>,
+) -> Result<(), Fault> {
+    let is_new_module = module.hash == upgrade.new;
+    for name in entries::names(upgrade.after, Namespace::Data)? {
+        let mut collection = Collection::guessed(name, "");
+        let Some(entry) = entries::first(upgrade.after, &collection.prefix())? else { continue };
+        let is_known = match module.check_entry(entry)? {
+            Some(check) => check.unknown.is_empty(),
+            // A module without the check may use any collection. Assume whatever makes none count as removed.
+            None => is_new_module,
+        };
+        if is_known {
+            if module.has_index(&collection.name)? {
+                collection.kind = "index".to_owned();
+            }
+            module.description.collections.push(collection);
+        }
+    }
+    // Only a module's code knows its timers, so assume that it handles all of them.
+    for name in entries::names(upgrade.after, Namespace::Timers)? {
+        let namesake = other.description.find(&name, Namespace::Data);
+        let belongs_to_jobs = namesake.is_some_and(|collection| collection.kind == "jobs");
+        if !belongs_to_jobs && (other.description.lists_timers || is_new_module) {
+            module.description.collections.push(Collection::guessed(name, "timers"));
+        }
+    }
+    Ok(())
+}
+
+/// Finds the fields of one collection that an undescribed new module ignores, and would therefore erase.
+///
+/// The probe replaces a field with a value of the wrong type. If the module still accepts the row, it does not read
+/// that field. Each field is tried once, in the first row that has a value in it.
+pub(crate) struct FieldProbe<'a> {
+    module: &'a Version<'a>,
+    collection_name: &'a str,
+    untried: BTreeSet<DataPath>,
+}
+
+/// A part of a row that is still to be visited.
+struct Part<'v> {
+    value: &'v Value,
+    path: DataPath,
+    /// The JSON pointer to `value` in its row.
+    pointer: String,
+}
+
+impl<'a> FieldProbe<'a> {
+    /// `old` is the old module's description of the collection, which lists the fields to try.
+    pub(crate) fn new(
+        module: &'a Version<'a>,
+        collection_name: &'a str,
+        old: Option<&Collection>,
+    ) -> Self {
+        let untried = old.map(typed_fields).unwrap_or_default();
+        Self { module, collection_name, untried }
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.untried.is_empty()
+    }
+
+    /// Tries the untried fields that have a value in this row. Returns those that the module ignores.
+    pub(crate) fn probe_row(
+        &mut self,
+        values: &ValueComparison<'_>,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<Vec<Finding>, Fault> {
+        let Some(row) = parse(stored) else { return Ok(Vec::new()) };
+        let mut found = Vec::new();
+        let mut parts = vec![Part {
+            value: &row,
+            path: self.collection_name.to_owned(),
+            pointer: String::new(),
+        }];
+        while let Some(Part { value, path, pointer }) = parts.pop() {
+            if !is_empty(value) && self.untried.remove(&path) {
+                let spoiled = to_row(version_of(stored), &with_wrong_type(&row, &pointer));
+                if self.accepts((key.to_vec(), spoiled.into()))? {
+                    found.push(Cause::RemovedField.at(&path));
+                    // The fields inside an ignored field need no report of their own.
+                    let inside = format!("{path}.");
+                    self.untried.retain(|other| !other.starts_with(&inside));
+                }
+            }
+            for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+                let pointer = format!("{pointer}/{index}");
+                parts.push(Part { value: item, path: path.clone(), pointer });
+            }
+            for (name, field) in value.as_object().into_iter().flatten() {
+                let path = values.member_path(&path, name);
+                parts.push(Part { value: field, path, pointer: member_pointer(&pointer, name) });
+            }
+        }
+        Ok(found)
+    }
+
+    fn accepts(&self, entry: Entry) -> Result<bool, Fault> {
+        let check = self.module.check_entry(entry)?;
+        Ok(check.is_some_and(|check| check.values > 0))
+    }
+}
+
+/// Returns the paths of all fields for which some value has the wrong type.
+fn typed_fields(collection: &Collection) -> BTreeSet<DataPath> {
+    let mut paths = BTreeSet::new();
+    collection.value.walk(&collection.name, &mut |path, part| {
+        let Type::Fields(fields) = part else { return };
+        for field in fields.iter().filter(|field| !takes_anything(&field.value_type)) {
+            paths.extend(field.names.iter().map(|name| format!("{path}.{name}")));
+        }
+    });
+    paths
+}
+
+fn takes_anything(value_type: &Type) -> bool {
+    match value_type {
+        Type::Optional(inner) => takes_anything(inner),
+        Type::Union(variants) => variants.iter().any(takes_anything),
+        other => other.is("any"),
+    }
+}
+
+/// Returns a copy of `row` in which the field at `pointer` has a value that its type cannot read.
+fn with_wrong_type(row: &Value, pointer: &str) -> Value {
+    let mut spoiled = row.clone();
+    if let Some(field) = spoiled.pointer_mut(pointer) {
+        let is_container = field.is_array() || field.is_object();
+        *field = if is_container { json!(0.5) } else { json!([[0.5]]) };
+    }
+    spoiled
+}

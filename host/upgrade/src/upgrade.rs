@@ -1,0 +1,151 @@
+//! The input of the check: two states, from before and after a trial activation. This file asks both modules for their
+//! descriptions, and works out how they relate. `comparison.rs` then compares them.
+
+use quorate_core::context::MODULE_DATA;
+use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
+use quorate_core::state::{Fault, StateView};
+use quorate_core::{query, stored_modules};
+
+use crate::comparison::{self, Comparison};
+use crate::entries;
+use crate::pair::Pair;
+use crate::remedy::unreadable_hint;
+use crate::undescribed::guess_collections;
+use crate::version::Version;
+
+/// An activation that keeps the data, and has run on a copy of the state.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it consists of closures and whole states")]
+pub struct Upgrade<'a> {
+    /// Must have loaded the new module.
+    pub modules: &'a dyn Modules,
+    pub limits: &'a ModuleLimits,
+    pub new: ModuleHash,
+    /// The state before the activation.
+    pub before: &'a dyn StateView,
+    /// The state after the activation and its migration.
+    pub after: &'a dyn StateView,
+    /// Returns true for the keys of the state that the activation has written.
+    pub is_written: &'a dyn Fn(&[u8]) -> bool,
+    /// If set, only the rows that a scan of this view shows are compared. The types are compared anyway.
+    pub changed: Option<&'a dyn StateView>,
+    /// Is called with the number of rows that were just compared. Once it returns false, only the first rows of each
+    /// remaining collection are compared.
+    pub goes_on: &'a dyn Fn(usize) -> bool,
+}
+
+impl Upgrade<'_> {
+    /// Returns the remedy for a value that the new module cannot decode, in the module's language.
+    pub fn unreadable_hint(&self) -> Result<&'static str, Fault> {
+        let new = Version::new(self.modules, self.new, self.limits)?;
+        Ok(unreadable_hint(&new.description.language))
+    }
+
+    /// Finds the row at which the new module's check of the data has trapped, and describes it for a message. Searches
+    /// one batch of entries, from the module's key `start` on.
+    pub fn trapping_row(&self, start: &[u8]) -> Result<Option<String>, Fault> {
+        let new = Version::new(self.modules, self.new, self.limits)?;
+        let start = [&[MODULE_DATA], start].concat();
+        for (key, value) in entries::batch_from(self.after, &[MODULE_DATA], &start)? {
+            let mut collections = new.description.collections.iter();
+            let owner = collections.find(|collection| key.starts_with(&collection.rows_prefix()));
+            let Some(collection) = owner else { continue };
+            if collection.is_derived() {
+                continue;
+            }
+            let traps = new.rewrite(collection, [&*value].into_iter())?.is_none();
+            if traps {
+                let shown = new.show_key(collection, collection.row_key(&key))?;
+                return Ok(
+                    shown.map(|shown| format!("in {}, at the key {}", collection.name, shown.text))
+                );
+            }
+        }
+        Ok(None)
+    }
+
+    /// Compares the active module of `before` with the new one.
+    pub fn compare(&self) -> Result<Comparison, Fault> {
+        let active = match query::active_module(self.before)? {
+            Some(active) if active.hash != self.new => active,
+            _ => return Ok(Comparison::default()),
+        };
+        if !self.modules.is_loaded(active.hash) {
+            query::load_module(self.before, self.modules, active.hash)?;
+        }
+        let old_manifest = &active.manifest;
+        let new_manifest = self.new_manifest()?.unwrap_or_else(|| old_manifest.clone());
+        let from = old_manifest.state_version;
+        let to = new_manifest.state_version;
+        // With the same state version, no migration has run. The activation's writes then come from a module that has
+        // read the data with its own types, so they could hide a loss. Ignore them.
+        let upgrade = if from != to {
+            *self
+        } else {
+            Upgrade { after: self.before, is_written: &|_| false, ..*self }
+        };
+
+        let mut old = Version::new(self.modules, active.hash, self.limits)?;
+        let mut new = Version::new(self.modules, self.new, self.limits)?;
+        let only_upgrades_rows =
+            new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
+        let migrates = from != to && !only_upgrades_rows;
+        // The new module migrates up, and the old module migrates down.
+        let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
+        let mut warnings = Vec::new();
+        if !migrator.description.refuses_jumps
+            && let Some(warning) = jump_warning(old_manifest, &new_manifest)
+        {
+            warnings.push(warning);
+        }
+
+        if !old.is_described && !new.is_described {
+            return Ok(Comparison { warnings, migrates, ..Comparison::default() });
+        }
+        if !old.is_described {
+            guess_collections(&upgrade, &mut old, &new)?;
+        }
+        if !new.is_described {
+            guess_collections(&upgrade, &mut new, &old)?;
+        }
+        let history = stored_modules::activations(self.before)?;
+        let times_activated =
+            |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
+        let pair = Pair {
+            upgrade: &upgrade,
+            old: &old,
+            new: &new,
+            is_rollback: times_activated(self.new) > 0,
+            follows_rollback: times_activated(active.hash) > 1,
+            migrates_up: to > from,
+            old_state_version: from,
+        };
+        let mut comparison = comparison::compare(&pair)?;
+        comparison.migrates = migrates;
+        comparison.warnings.extend(warnings);
+        Ok(comparison)
+    }
+
+    /// Returns the manifest of the module that is active in `after`, or that a migration there is about to activate.
+    fn new_manifest(&self) -> Result<Option<Manifest>, Fault> {
+        if let Some(migration) = query::migration(self.after)? {
+            return Ok(Some(migration.next.manifest));
+        }
+        Ok(query::active_module(self.after)?.map(|active| active.manifest))
+    }
+}
+
+/// Warns if the activation jumps over a state version that has a migration of its own.
+///
+/// Only one migration runs. A module with an older library cannot say whether it also does the work of the others.
+fn jump_warning(old: &Manifest, new: &Manifest) -> Option<String> {
+    let from = old.state_version;
+    let to = new.state_version;
+    let migratable =
+        if new.migrates_from.contains(&from) { &new.migrates_from } else { &old.migrates_down_to };
+    let is_between = |version: u32| from.min(to) < version && version < from.max(to);
+    let skipped = migratable.iter().find(|version| is_between(**version))?;
+    Some(format!(
+        "the migration of state version {skipped} does not run: one migration must take the data from version {from} to {to}"
+    ))
+}

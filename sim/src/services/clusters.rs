@@ -1,0 +1,104 @@
+//! The simulated partitions of all services, each under its place. They run different modules, so
+//! their types are erased.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
+use quorate_guest::__private::relay::Request;
+use quorate_guest::Place;
+use serde::de::DeserializeOwned;
+
+use crate::failure::Failure;
+use crate::machine::SimMachine;
+use crate::sim::{Sim, expect_sound};
+
+/// A [`Sim`] of any module.
+pub(super) trait Cluster: Any + fmt::Debug {
+    fn machine(&mut self) -> &mut SimMachine;
+}
+
+impl<M: 'static> Cluster for Sim<M> {
+    fn machine(&mut self) -> &mut SimMachine {
+        Sim::machine(self)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Clusters(BTreeMap<Place, Box<dyn Cluster>>);
+
+impl Clusters {
+    pub(super) fn insert<M: 'static>(&mut self, place: Place, sim: Sim<M>) {
+        self.0.insert(place, Box::new(sim));
+    }
+
+    /// Takes a partition out. Returns `None` unless it exists and runs the module `M`.
+    pub(super) fn remove<M: 'static>(&mut self, place: &Place) -> Option<Sim<M>> {
+        let cluster: Box<dyn Cluster> = self.0.remove(place)?;
+        let sim = (cluster as Box<dyn Any>).downcast::<Sim<M>>().ok()?;
+        Some(*sim)
+    }
+
+    #[track_caller]
+    pub(super) fn get(&mut self, place: &Place) -> &mut dyn Cluster {
+        let Some(cluster) = self.0.get_mut(place) else { panic!("there is no {place}") };
+        &mut **cluster
+    }
+
+    /// Returns the number of partitions of all services together.
+    pub(super) fn total(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn nth_place(&self, index: usize) -> Option<Place> {
+        self.0.keys().nth(index).cloned()
+    }
+
+    pub(super) fn machines(&mut self) -> impl Iterator<Item = &mut SimMachine> {
+        self.0.values_mut().map(|cluster| cluster.machine())
+    }
+
+    /// Returns the number of partitions of a service, or 0 if there is no such service.
+    pub(super) fn count_of(&self, service: &str) -> u32 {
+        self.0.keys().find(|place| place.service == service).map_or(0, |place| place.count)
+    }
+
+    /// Runs a relay's command or query on its partition.
+    pub(super) fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
+        let machine = self.get(&request.to).machine();
+        expect_sound(if request.is_query {
+            machine.query(None, &request.payload)
+        } else {
+            machine.command_without_session(&request.payload)
+        })
+    }
+
+    /// Sends a reserved query. Returns `None` if the module does not use messages.
+    pub(super) fn ask<T: DeserializeOwned>(&mut self, place: &Place, query: &Query) -> Option<T> {
+        match self.send(&Request::query(place, query)) {
+            Ok(answer) => serde_json::from_slice(&answer).ok(),
+            Err(Failure::Error(_)) => None,
+            Err(failure) => panic!("{place} cannot answer {query:?}: {failure}"),
+        }
+    }
+
+    fn ask_all<T: DeserializeOwned>(&mut self, query: &Query) -> BTreeMap<Place, T> {
+        let places: Vec<Place> = self.0.keys().cloned().collect();
+        let mut answers = BTreeMap::new();
+        for place in places {
+            if let Some(answer) = self.ask(&place, query) {
+                answers.insert(place, answer);
+            }
+        }
+        answers
+    }
+
+    pub(super) fn outboxes(&mut self) -> BTreeMap<Place, OutboxStatus> {
+        self.ask_all(&Query::Outbox(()))
+    }
+
+    pub(super) fn inboxes(&mut self) -> BTreeMap<Place, Vec<Receipt>> {
+        self.ask_all(&Query::Inbox(()))
+    }
+}
