@@ -1,6 +1,10 @@
 """Writes the table of time zones for both libraries: python3 tools/time_zones.py DIRECTORY
 
 DIRECTORY has the compiled files of the IANA database, as `zoneinfo` in the Python package tzdata does.
+
+The Rust and the TypeScript library evaluate cron schedules with this table. Each line has four parts, separated by `|`:
+the standard offset, the yearly changes, the changes on fixed dates, and the names of all zones with these rules.
+Offsets and times are in minutes. docs/internals/module-abi.md, "Schedules", has the details.
 """
 
 import re
@@ -11,10 +15,22 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 # Schedules look ahead, so the changes before 2026 are left out.
 FIRST_SECOND = 1_767_225_600
+
+# The parts of a POSIX TZ rule, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
 NAME = r"(?:<[^>]+>|[A-Za-z]+)"
 TIME = r"[-+]?[\d:]+"
+# Four groups: the month, the week of the month, the day of the week, and the local time.
 CHANGE = rf",M(\d+)\.(\d)\.(\d)(?:/({TIME}))?"
+# The groups: 1 is the standard offset, and 2 the summer offset. Summer starts at 3 to 6, and ends at 7 to 10.
 RULE = re.compile(rf"{NAME}({TIME})(?:{NAME}({TIME})?{CHANGE}{CHANGE})?")
+SUMMER_START_GROUP = 3
+SUMMER_END_GROUP = 7
+
+# Sizes in bytes in a TZif file (RFC 8536).
+TZIF_HEADER_SIZE = 44
+TZIF_TIME_SIZE = 8
+TZIF_TYPE_SIZE = 6
+
 HEAD = """\
 The time zones of the IANA database {version}, which is in the public domain.
 tools/time_zones.py writes this file, and docs/internals/module-abi.md, "Schedules", explains it.
@@ -22,55 +38,76 @@ tools/time_zones.py writes this file, and docs/internals/module-abi.md, "Schedul
 
 
 def minutes(text: str) -> int:
+    """Converts `[+-]HOURS[:MINUTES]` to minutes."""
+    sign = -1 if text.startswith("-") else 1
     hours, _, rest = text.lstrip("+-").partition(":")
-    return (60 * int(hours) + int(rest or 0)) * (-1 if text.startswith("-") else 1)
+    return sign * (60 * int(hours) + int(rest or 0))
 
 
 def parse_rule(text: str) -> tuple[int, list[int]]:
-    """Returns the standard offset and the yearly changes of a POSIX rule, which counts westwards."""
+    """Returns the standard offset and the yearly changes of a POSIX rule.
+
+    Each change is five numbers: the month, the week, the day of the week, the time in UTC, and the offset before it.
+    """
     match = RULE.fullmatch(text)
     if not match:
         raise ValueError(f"the table cannot hold the rule {text}")
+    # POSIX counts offsets westwards, and the table eastwards.
     standard = -minutes(match[1])
-    if not match[3]:
+    if not match[SUMMER_START_GROUP]:
         return standard, []
     summer = -minutes(match[2]) if match[2] else standard + 60
+
     changes = []
-    for group, offset in [(3, standard), (7, summer)]:
-        day = [int(match[group + at]) for at in range(3)]
-        changes.append([*day, minutes(match[group + 3] or "2") - offset, offset])
+    for group, offset_before in [(SUMMER_START_GROUP, standard), (SUMMER_END_GROUP, summer)]:
+        month, week, weekday, local_time = match.group(group, group + 1, group + 2, group + 3)
+        # By default, clocks change at 2:00.
+        utc_time = minutes(local_time or "2") - offset_before
+        changes.append([int(month), int(week), int(weekday), utc_time, offset_before])
     return standard, [number for change in sorted(changes) for number in change]
 
 
 def dated_changes(file: bytes) -> list[int]:
-    """Reads the second block of a TZif file (RFC 8536). Returns each change with the offset before it."""
-    start = file.index(b"TZif", 4) + 44
-    count, kinds = struct.unpack_from(">2l", file, start - 12)
-    times = struct.unpack_from(f">{count}q", file, start)
-    types = file[start + 8 * count : start + 9 * count]
-    offsets = [struct.unpack_from(">l", file, start + 9 * count + 6 * at)[0] for at in range(kinds)]
+    """Returns two numbers for each change on a fixed date: its Unix time, and the offset before it, in minutes."""
+    # A TZif file has two blocks, each with a header. The second one has times of 64 bits.
+    times_start = file.index(b"TZif", 4) + TZIF_HEADER_SIZE
+    # The header ends with three counts of four bytes each: changes, types, and bytes of names.
+    change_count, type_count = struct.unpack_from(">2l", file, times_start - 12)
+    # The time of each change is followed by the index of its type, one byte each, and then by the types.
+    indexes_start = times_start + TZIF_TIME_SIZE * change_count
+    types_start = indexes_start + change_count
+
+    times = struct.unpack_from(f">{change_count}q", file, times_start)
+    type_after = file[indexes_start:types_start]
+    type_before = [0, *type_after]
+    # A type begins with its offset in seconds.
+    offsets = [struct.unpack_from(">l", file, types_start + TZIF_TYPE_SIZE * index)[0] for index in range(type_count)]
+
     changes = []
-    for time, before in zip(times, [0, *types], strict=False):
+    for time, before in zip(times, type_before, strict=False):
         if time >= FIRST_SECOND:
             changes += [time // 60, offsets[before] // 60]
     return changes
 
 
 def table(directory: Path) -> str:
-    names: dict[str, list[str]] = {}
+    """Returns the lines of the table. Zones with the same rules share a line."""
+    zones_by_rules: dict[str, list[str]] = {}
     for path in sorted(directory.rglob("*")):
         file = path.read_bytes() if path.is_file() else b""
         if not file.startswith(b"TZif") or path.name == "Factory":
             continue
+        # The last line of the file is the POSIX rule for all later years.
         standard, yearly = parse_rule(file.split(b"\n")[-2].decode())
         parts = [[standard], yearly, dated_changes(file)]
         rules = "|".join(" ".join(map(str, part)) for part in parts)
-        names.setdefault(rules, []).append(str(path.relative_to(directory)))
-    return "".join(f"{rules}|{' '.join(zones)}\n" for rules, zones in sorted(names.items()))
+        zones_by_rules.setdefault(rules, []).append(str(path.relative_to(directory)))
+    return "".join(f"{rules}|{' '.join(zones)}\n" for rules, zones in sorted(zones_by_rules.items()))
 
 
 def main() -> None:
     directory = Path(sys.argv[1])
+    # The file begins with a line such as `# version 2025b`.
     version = (directory / "tzdata.zi").read_text().split()[2]
     head = HEAD.format(version=version).splitlines(keepends=True)
     zones = table(directory)

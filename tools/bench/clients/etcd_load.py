@@ -1,4 +1,4 @@
-"""Load on etcd through the package aetcd."""
+"""A load program that calls etcd through the package aetcd. loops.py makes the calls."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-// Load on etcd through the package etcd3.
+// A load program that calls etcd through the package etcd3. loops.ts makes the calls.
 
 import { exit } from "node:process";
 import { Etcd3 } from "etcd3";

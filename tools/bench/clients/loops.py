@@ -1,4 +1,8 @@
-"""The loops of a load program in Python. ../src/load_program.rs describes its arguments and reports."""
+"""The loops that the load programs in Python share. Each loop makes one call after the other.
+
+The benchmark starts a load program with the arguments ADDRESS WORK IN_FLIGHT KEYS, and asks for a report with each
+line on standard input. ../src/load_program.rs describes this protocol.
+"""
 
 import asyncio
 import json
@@ -13,6 +17,8 @@ VALUE = "v" * 128
 
 @dataclass
 class Tally:
+    """The calls since the last report: the microseconds of each success, the number of failures, and the first one."""
+
     latencies: list[int] = field(default_factory=list)
     failed: int = 0
     failure: str | None = None
@@ -30,7 +36,11 @@ async def run(
     write: Callable[[str, str], Awaitable[object]],
     read: Callable[[str], Awaitable[str | None]],
 ) -> None:
-    work, in_flight, keys = sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
+    """Does the work that the arguments name: `fill` sets each key once, and `writes` and `reads` go on until the end."""
+    work = sys.argv[2]
+    in_flight = int(sys.argv[3])
+    keys = int(sys.argv[4])
+    # All loops of `fill` take their keys from this one iterator.
     unset = iter(range(keys))
     tally = Tally()
     has_ended = False
@@ -52,7 +62,7 @@ async def run(
             except Exception as error:
                 tally.failed += 1
                 tally.failure = tally.failure or repr(error)
-                # A call that fails at once must not keep the reports waiting.
+                # Without a backoff, calls that fail at once would starve the reports.
                 await asyncio.sleep(0.01)
 
     async def report() -> None:

@@ -1,4 +1,7 @@
-// The loops of a load program in Node.js. ../src/load_program.rs describes its arguments and reports.
+// The loops that the load programs in Node.js share. Each loop makes one call after the other.
+//
+// The benchmark starts a load program with the arguments ADDRESS WORK IN_FLIGHT KEYS, and asks for a report with each
+// line on standard input. ../src/load_program.rs describes this protocol.
 
 import { argv, stdin } from "node:process";
 import { createInterface } from "node:readline";
@@ -11,11 +14,14 @@ export interface Store {
 const VALUE = "v".repeat(128);
 
 const keyOf = (number: number) => `key-${String(number).padStart(7, "0")}`;
+/** The calls since the last report: the microseconds of each success, the number of failures, and the first one. */
 const newTally = () => ({ latencies: [] as number[], failed: 0, failure: undefined as string | undefined });
 
+/** Does the work that the arguments name: `fill` sets each key once, and `writes` and `reads` go on until the end. */
 export async function run(connect: (address: string) => Store): Promise<void> {
   const [address = "", work, inFlight, size] = argv.slice(2);
-  const [store, keys] = [connect(address), Number(size)];
+  const store = connect(address);
+  const keys = Number(size);
   const inLoops = (loop: () => Promise<void>) => Promise.all(Array.from({ length: Number(inFlight) }, loop));
 
   if (work === "fill") {
@@ -48,7 +54,7 @@ export async function run(connect: (address: string) => Store): Promise<void> {
       } catch (error) {
         tally.failed++;
         tally.failure ??= String(error);
-        // A call that fails at once must not keep the reports waiting.
+        // Without a backoff, calls that fail at once would starve the reports.
         await new Promise((resolve) => setTimeout(resolve, 10));
       }
     }

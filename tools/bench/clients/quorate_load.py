@@ -1,4 +1,4 @@
-"""Load through the generated asyncio client of the module kv."""
+"""A load program that calls the module kv through its generated asyncio client. loops.py makes the calls."""
 
 import asyncio
 

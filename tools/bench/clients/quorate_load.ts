@@ -1,4 +1,4 @@
-// Load through the generated client of the module kv.
+// A load program that calls the module kv through its generated client. loops.ts makes the calls.
 
 import { exit } from "node:process";
 import { Kv } from "./kv.ts";

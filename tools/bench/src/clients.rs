@@ -1,4 +1,7 @@
-//! The load programs in `clients/`: the generated clients, and the clients of etcd in the same languages.
+//! Installs and prepares the load programs in `clients/`, which are written in TypeScript and Python.
+//!
+//! Each language has two: one calls Quorate through its generated client, and one calls etcd through a library.
+//! Both run the same loops, so the comparison is between the clients and servers alone.
 
 use std::io;
 use std::path::Path;
@@ -39,7 +42,8 @@ pub(crate) fn install(language: Language) -> Result<()> {
     }
 }
 
-/// Generates the client with the program of the cluster, which must have the module kv.
+/// Generates the client with the cluster's own CLI, and returns the load program that uses it. The cluster must
+/// run the module kv.
 pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver> {
     let extension = match language {
         Language::TypeScript => "ts",
@@ -50,15 +54,17 @@ pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver>
     driver(language, "quorate_load")
 }
 
+/// Returns the load program for etcd.
 pub(crate) fn etcd(language: Language) -> Result<Driver> {
     driver(language, "etcd_load")
 }
 
+/// Returns the load program `name.ts` or `name.py`.
 fn driver(language: Language, name: &str) -> Result<Driver> {
     let directory = Path::new(DIRECTORY);
     let program = match language {
         Language::TypeScript => {
-            // Node.js 20 cannot run TypeScript.
+            // Node.js 20 cannot run TypeScript, so bundle it first.
             let options = "--bundle --packages=external --platform=node --target=node20 \
                            --format=esm --log-level=warning --outfile=bundle.mjs";
             let mut esbuild = Command::new(directory.join(ESBUILD));
@@ -74,7 +80,7 @@ fn driver(language: Language, name: &str) -> Result<Driver> {
     Ok(Driver::Program(program))
 }
 
-/// Runs a command in `clients/`. Its output stays out of the results.
+/// Runs a command in `clients/`. Its output goes to standard error, so that it does not mix with the results.
 fn run(command: &mut Command) -> Result<()> {
     let status = command.current_dir(DIRECTORY).stdout(io::stderr()).status();
     let status = status.with_context(|| format!("run {command:?}"))?;

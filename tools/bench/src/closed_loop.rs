@@ -101,7 +101,7 @@ impl Latencies {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
         let last = sorted.len().saturating_sub(1);
-        [last / 2, last * 99 / 100, last].map(|place| sorted.get(place).copied().unwrap_or(0))
+        [last / 2, last * 99 / 100, last].map(|position| sorted.get(position).copied().unwrap_or(0))
     }
 }
 
@@ -194,7 +194,8 @@ pub(crate) async fn creations_per_second(address: &str, measure: Duration) -> Re
     let mut creators = JoinSet::new();
     for _ in 0..CREATORS {
         let mut connection = Session::open(address).await?;
-        let (phase, created) = (Arc::clone(&phase), Arc::clone(&created));
+        let phase = Arc::clone(&phase);
+        let created = Arc::clone(&created);
         creators.spawn(async move {
             while !phase.has_ended() {
                 connection.create_session().await?;

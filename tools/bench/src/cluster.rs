@@ -1,16 +1,24 @@
 //! The Quorate cluster that is measured.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
 use quorate_client::Client;
-use quorate_tests::{Cluster, Profile, Settings};
+use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
 
 /// Starts three nodes with the module kv and the default timeouts. Builds Quorate unless `binary`
 /// names a program.
 pub(crate) async fn start(binary: Option<&Path>) -> Result<Cluster> {
     Cluster::start_with(settings(binary)).await
+}
+
+/// Returns the path of the `quorate` to measure: `binary`, or else a release build of the current code.
+pub(crate) fn program(binary: Option<&Path>) -> Result<PathBuf> {
+    match binary {
+        Some(binary) => Ok(binary.to_owned()),
+        None => quorate_binary(Profile::Release),
+    }
 }
 
 pub(crate) fn settings(binary: Option<&Path>) -> Settings {

@@ -1,4 +1,8 @@
-//! Quorate beside other systems, with three servers each on this computer. README.md has the method.
+//! `compare`: measures Quorate and other systems under the same load, with three servers each on this machine.
+//!
+//! A *system* is a kind of server together with the client that calls it, and a *peer* is any system but Quorate.
+//! Each round starts each system anew, and measures the requested parts (`measurements.rs`). The results are the
+//! medians of the rounds (`results.rs`), followed by ratios (`ratios.rs`). README.md has the method.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -94,6 +98,7 @@ pub(crate) struct Arguments {
     launched: bool,
 }
 
+// The hidden variants stand for the build in `--baseline`, through each client of Quorate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum SystemName {
     /// Quorate through the Rust client
@@ -126,7 +131,7 @@ enum SystemName {
 }
 
 impl SystemName {
-    /// Returns the same way into the build of `--baseline`.
+    /// Returns the system that calls the build in `--baseline` through the same client.
     fn baseline(self) -> Option<Self> {
         match self {
             Self::Quorate => Some(Self::Baseline),
@@ -169,22 +174,27 @@ enum Part {
 
 pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Result<()> {
     if arguments.delayed {
-        (arguments.parts, arguments.writes) = (vec![Part::Writes], vec![1]);
+        arguments.parts = vec![Part::Writes];
+        arguments.writes = vec![1];
     }
     if !arguments.launched {
+        // This returns only with an error. The new process comes back here with `--launched`.
         match launch::exec(binary, &arguments)? {}
     }
-    let has_baseline = arguments.baseline.is_some();
-    let in_turn = |system: &SystemName| [system.baseline().filter(|_| has_baseline), Some(*system)];
-    let mut systems: Vec<_> = arguments.systems.iter().flat_map(in_turn).flatten().collect();
+
+    let mut systems = systems_in_order(&arguments);
     let mut results = Results::default();
     for round in 1..=arguments.rounds {
-        let limit = arguments.delayed.then(Limit::measure).transpose()?;
+        // With delays, also measure the least time that a replicated write can take.
+        let limit = if arguments.delayed { Some(Limit::measure()?) } else { None };
         for &system in &systems {
             eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
             let rows = Box::pin(measure(system, binary, &arguments)).await;
-            // The results so far have taken minutes.
-            for row in rows.inspect_err(|_| results.print()).with_context(|| name(system))? {
+            // The results so far have taken minutes, so print them even after a failure.
+            if rows.is_err() {
+                results.print();
+            }
+            for row in rows.with_context(|| name(system))? {
                 eprintln!("  {row}");
                 if let Some(beside) = limit.as_ref().and_then(|limit| limit.beside(&row)) {
                     results.add(system, beside);
@@ -192,6 +202,8 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
                 results.add(system, row);
             }
         }
+
+        // Alternate the order, so that no system always runs first.
         systems.reverse();
         if let Some(file) = &arguments.json {
             let json = format!("{:#}\n", results.medians().0);
@@ -200,7 +212,24 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
     }
     results.print();
     ratios::print(&results.medians());
-    arguments.chart.map_or(Ok(()), |file| chart::write(&results.medians(), &file))
+    if let Some(file) = &arguments.chart {
+        chart::write(&results.medians(), file)?;
+    }
+    Ok(())
+}
+
+/// Returns the systems of the first round. With `--baseline`, each client of Quorate follows its baseline.
+fn systems_in_order(arguments: &Arguments) -> Vec<SystemName> {
+    let mut systems = Vec::new();
+    for &system in &arguments.systems {
+        if arguments.baseline.is_some()
+            && let Some(baseline) = system.baseline()
+        {
+            systems.push(baseline);
+        }
+        systems.push(system);
+    }
+    systems
 }
 
 /// Starts a system, and measures all parts that it has. The failover comes last, because it kills a
@@ -211,15 +240,12 @@ async fn measure(
     arguments: &Arguments,
 ) -> Result<Vec<Row>> {
     let wants = |part| arguments.parts.contains(&part);
-    let has_keys = wants(Part::Writes) || wants(Part::Reads);
-    let settings = Settings {
-        relay: arguments.delayed.then_some(delays::relay),
-        ..cluster::settings(if system.is_baseline() {
-            arguments.baseline.as_deref()
-        } else {
-            binary
-        })
-    };
+    let wants_writes_or_reads = wants(Part::Writes) || wants(Part::Reads);
+    let binary = if system.is_baseline() { arguments.baseline.as_deref() } else { binary };
+    let mut settings = cluster::settings(binary);
+    if arguments.delayed {
+        settings.relay = Some(delays::relay);
+    }
     let peers = || {
         let program = arguments.peers.as_deref().context("--peers is missing")?;
         anyhow::Ok(Driver::Program(LoadProgram::new(program, name(system))))
@@ -230,27 +256,27 @@ async fn measure(
         SystemName::ZooKeeper => measure_all::<ZooKeeper>(peers()?, arguments).await,
         SystemName::Nats => {
             let mut nats = start::<Nats>(peers()?, arguments).await?;
-            nats.keys().await?;
+            nats.writes_and_reads().await?;
             nats.sessions().await?;
             nats.failover().await
         }
         // The other systems have only writes and reads.
-        _ if !has_keys => Ok(Vec::new()),
+        _ if !wants_writes_or_reads => Ok(Vec::new()),
         SystemName::Restate => {
             let driver = Driver::Here(loops::start::<HttpConnection<Restate>>);
-            measure_keys::<Restate>(driver, arguments).await
+            measure_writes_and_reads::<Restate>(driver, arguments).await
         }
         SystemName::EtcdNode => {
-            measure_keys::<Etcd>(clients::etcd(Language::TypeScript)?, arguments).await
+            measure_writes_and_reads::<Etcd>(clients::etcd(Language::TypeScript)?, arguments).await
         }
         SystemName::EtcdPython => {
-            measure_keys::<Etcd>(clients::etcd(Language::Python)?, arguments).await
+            measure_writes_and_reads::<Etcd>(clients::etcd(Language::Python)?, arguments).await
         }
         _ => measure_http(system.language(), settings, arguments).await,
     }
 }
 
-/// Measures Quorate through the Rust client.
+/// Measures Quorate through the Rust client. Transfers need a different module, so they get a cluster of their own.
 async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     if arguments.parts.iter().any(|part| *part != Part::Transfers) {
@@ -258,7 +284,7 @@ async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<R
         let leader = cluster.leader_address().await?;
         let driver = Driver::Here(loops::start::<Client>);
         let mut kv = Measurements::new(cluster, driver, leader, arguments);
-        kv.keys().await?;
+        kv.writes_and_reads().await?;
         kv.servers.equal_hash().await?;
         kv.sessions().await?;
         rows = kv.failover().await?;
@@ -277,7 +303,7 @@ async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<R
     Ok(rows)
 }
 
-/// Measures Quorate through a generated client, or else with single requests.
+/// Measures Quorate's HTTP API: through the generated client in `language`, or else with single requests.
 async fn measure_http(
     language: Option<Language>,
     settings: Settings,
@@ -291,25 +317,29 @@ async fn measure_http(
     let leader = cluster.wait_for_leader().await?;
     let address = cluster.http_address(leader).to_string();
     let mut http = Measurements::new(cluster, driver, address, arguments);
-    http.keys().await?;
+    http.writes_and_reads().await?;
     http.servers.equal_hash().await?;
     Ok(http.rows)
 }
 
-async fn measure_keys<S: System>(driver: Driver, arguments: &Arguments) -> Result<Vec<Row>> {
+async fn measure_writes_and_reads<S: System>(
+    driver: Driver,
+    arguments: &Arguments,
+) -> Result<Vec<Row>> {
     let mut peer = start::<S>(driver, arguments).await?;
-    peer.keys().await?;
+    peer.writes_and_reads().await?;
     Ok(peer.rows)
 }
 
 async fn measure_all<S: System>(driver: Driver, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut peer = start::<S>(driver, arguments).await?;
-    peer.keys().await?;
+    peer.writes_and_reads().await?;
     peer.transfers().await?;
     peer.sessions().await?;
     peer.failover().await
 }
 
+/// Starts the servers of a peer, and aims the load at their leader.
 async fn start<S: System>(
     driver: Driver,
     arguments: &Arguments,

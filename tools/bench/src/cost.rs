@@ -46,7 +46,8 @@ impl Cost {
         let server_cpu = || anyhow::Ok(usages()?.iter().map(|usage| usage.cpu).sum::<Duration>());
         let load_cpu = || anyhow::Ok(Usage::of(load)?.cpu);
         let mut cost = Self::default();
-        let (servers_before, load_before) = (server_cpu()?, load_cpu()?);
+        let servers_before = server_cpu()?;
+        let load_before = load_cpu()?;
         let started = Instant::now();
         while started.elapsed() < length {
             tokio::time::sleep(SAMPLE_INTERVAL).await;

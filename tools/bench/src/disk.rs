@@ -14,7 +14,7 @@ use crate::closed_loop::{Latencies, Record};
 const WRITES: usize = 500;
 const PAGE_BYTES: usize = 4096;
 
-/// Creates a folder beside this program. The system's folder for temporary files may be in memory.
+/// Creates a directory beside this program. The system's directory for temporary files may be in memory.
 pub(crate) fn temporary_folder() -> Result<TempDir> {
     let program = env::current_exe()?;
     Ok(TempDir::new_in(program.parent().context("the program is in a folder")?)?)

@@ -1,4 +1,7 @@
-//! The source of a load: loops in this process, or a load program.
+//! Starts, measures and stops a load, whether its loops run in this process or in a load program.
+//!
+//! A measurement has three steps: [`Driver::warm_up`] starts the loops and waits until they run at full speed,
+//! [`RunningLoad::measure`] counts the calls of some time, and [`RunningLoad::finish`] stops the loops.
 
 use std::time::{Duration, Instant};
 
@@ -12,36 +15,42 @@ use crate::loops::{Job, Loops, Tally};
 
 /// Shortest warm-up of a load that needs no just-in-time compiler.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
-/// Pause between two looks at a load that has not begun.
+/// Interval between two checks whether the first responses have arrived.
 const POLL: Duration = Duration::from_millis(20);
 
+/// Says where the loops of a load run.
 pub(crate) enum Driver {
+    /// In this process. The function starts them.
     Here(fn(Job) -> Loops),
+    /// In a child process.
     Program(LoadProgram),
 }
 
 impl Driver {
-    /// Does work that ends by itself.
+    /// Runs a job that ends by itself, such as setting each key once.
     pub(crate) async fn run(&self, job: Job) -> Result<()> {
         self.start(job)?.finish().await
     }
 
-    /// Starts endless work, and waits until it has reached its rate. Also returns the calls of the
-    /// warm-up.
+    /// Starts an endless job, and waits until it has reached its rate. Also returns the calls of the warm-up.
     pub(crate) async fn warm_up(&self, job: Job) -> Result<(RunningLoad, Tally)> {
-        let (in_flight, started) = (job.in_flight, Instant::now());
+        let in_flight = job.in_flight;
+        let started = Instant::now();
         let mut load = self.start(job)?;
+
+        // Wait for as many responses as there are loops.
         let mut responses = 0;
         while responses < in_flight {
             ensure!(started.elapsed() < DEADLINE, "the first requests are not answered");
             sleep(POLL).await;
             responses += succeeded(load.take().await?)?.latencies.len();
         }
-        sleep(match self {
+
+        let warm_up = match self {
             Self::Here(_) => WARM_UP,
             Self::Program(program) => program.warm_up,
-        })
-        .await;
+        };
+        sleep(warm_up).await;
         let tally = succeeded(load.take().await?)?;
         Ok((load, tally))
     }
@@ -61,8 +70,9 @@ pub(crate) enum RunningLoad {
 }
 
 impl RunningLoad {
-    /// Returns the calls and the costs of the next `length`. The calls are all since the warm-up or the
-    /// last measurement, so call it without a pause.
+    /// Lets the load run for `length`, and returns its calls and their cost. `servers` reads the servers' resource usage.
+    ///
+    /// The tally has all calls since the warm-up or the last measurement, so call this directly after either.
     pub(crate) async fn measure(
         &mut self,
         length: Duration,
@@ -76,10 +86,12 @@ impl RunningLoad {
         Ok((self.take().await?, cost))
     }
 
+    /// Returns the calls that have ended since the last `take`. Fails if the load has stopped.
     async fn take(&mut self) -> Result<Tally> {
         match self {
             Self::Here(Some(loops)) if !loops.has_ended() => Ok(loops.take()),
             Self::Here(loops) => {
+                // The loops have ended early. Take them out of the `Option`, and report their error if they have one.
                 Self::Here(loops.take()).finish().await?;
                 bail!("the load has ended")
             }

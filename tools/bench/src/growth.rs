@@ -1,4 +1,8 @@
-//! Growth of the data: commands, memory, restart, snapshot and catch-up with more and more keys.
+//! `growth`: measures how a cluster of three nodes with the module kv behaves as its data grows.
+//!
+//! For each number of keys, it fills the data up to that number, and measures the rate of sets and the memory. Unless
+//! `--rates-only` is given, it also times three things: the catch-up of a follower that has missed all new keys,
+//! a snapshot, and a restart of that follower.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +16,7 @@ use crate::load;
 
 /// Sessions that set the keys.
 const SESSIONS: usize = 8;
-/// Pause between two requests for the status of a node.
+/// Interval between two requests for the status of a node.
 const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, clap::Args)]
@@ -37,30 +41,37 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
         print!(" {:>10} {:>11} {:>11} {:>9}", "restart s", "snapshot s", "catch-up s", "file MiB");
     }
     println!();
-    let (mut present, mut first_rate) = (0, None);
+
+    let mut keys_present = 0;
+    let mut first_rate = None;
     for &keys in &arguments.keys {
-        ensure!(keys > present, "the numbers of keys must ascend");
-        // This node misses all new keys, and has to catch up.
+        ensure!(keys > keys_present, "the numbers of keys must ascend");
+
+        // Add the new keys while one follower is down, and time its catch-up.
         let behind = if arguments.rates_only { None } else { Some(cluster.follower().await?) };
         if let Some(behind) = behind {
             cluster.kill_node(behind)?;
         }
-        load::set_each(&mut cluster, present..keys, SESSIONS).await?;
-        present = keys;
+        load::set_each(&mut cluster, keys_present..keys, SESSIONS).await?;
+        keys_present = keys;
         let catch_up = match behind {
             Some(behind) => Some((behind, restart(&mut cluster, behind).await?)),
             None => None,
         };
 
-        let (phase, in_flight) = (Arc::new(Phase::default()), arguments.in_flight);
+        // Measure the rate of random sets.
+        let phase = Arc::new(Phase::default());
+        let in_flight = arguments.in_flight;
         let sets =
             load::start_sets::<Latencies>(&mut cluster, in_flight, SESSIONS, keys, &phase).await?;
         let seconds = phase.run(closed_loop::WARM_UP, arguments.seconds).await;
-        let memory = load::resident(&cluster)? >> 20;
+        let memory_mib = load::resident(&cluster)? >> 20;
         let rate = closed_loop::total(sets).await?.count() / seconds;
-        let ratio = rate / *first_rate.get_or_insert(rate);
-        print!("{keys:>10} {rate:>9.0} {ratio:>14.2} {memory:>11}");
+        let first = *first_rate.get_or_insert(rate);
+        let ratio = rate / first;
+        print!("{keys:>10} {rate:>9.0} {ratio:>14.2} {memory_mib:>11}");
 
+        // Time a snapshot, and the restart of a follower that is up to date.
         if let Some((behind, catch_up)) = catch_up {
             let started = Instant::now();
             let file = cluster.folder().join("snapshot");
@@ -71,8 +82,8 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
 
             cluster.stop_node(behind).await?;
             let restart = restart(&mut cluster, behind).await?;
-            let size = file.metadata()?.len() >> 20;
-            print!(" {restart:>10.1} {snapshot:>11.1} {catch_up:>11.1} {size:>9}");
+            let size_mib = file.metadata()?.len() >> 20;
+            print!(" {restart:>10.1} {snapshot:>11.1} {catch_up:>11.1} {size_mib:>9}");
         }
         println!();
     }
@@ -83,12 +94,12 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
 async fn restart(cluster: &mut Cluster, node: NodeId) -> Result<f64> {
     let started = Instant::now();
     cluster.restart_node(node)?;
-    wait_until_equal(cluster, node).await?;
+    wait_until_caught_up(cluster, node).await?;
     Ok(started.elapsed().as_secs_f64())
 }
 
 /// Waits until a node has applied all entries that the leader has applied now.
-async fn wait_until_equal(cluster: &mut Cluster, node: NodeId) -> Result<()> {
+async fn wait_until_caught_up(cluster: &mut Cluster, node: NodeId) -> Result<()> {
     let leader = cluster.wait_for_leader().await?;
     let index = cluster.status(leader).await?.applied_index;
     loop {

@@ -1,5 +1,6 @@
-//! Load over HTTP/1.1. Each connection has one request in flight, and each write has a new
-//! idempotency key.
+//! A minimal HTTP/1.1 client, for load on Quorate's HTTP API and on Restate.
+//!
+//! Each connection has one request in flight, and each write has a new idempotency key.
 
 use std::fmt::Write as _;
 use std::marker::PhantomData;
@@ -11,22 +12,38 @@ use crate::loops::Caller;
 use crate::requests::{Request, VALUE};
 use crate::wire::Wire;
 
-/// The routes of a key-value store.
+/// A POST request.
+pub(crate) struct Post {
+    pub(crate) path: String,
+    /// JSON, or empty.
+    pub(crate) body: String,
+}
+
+/// Says whether a request has the header `Idempotency-Key`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Idempotency {
+    NewKey,
+    NoKey,
+}
+
+/// Maps the requests of a load to the routes of a key-value store.
 pub(crate) trait Routes: Send + Sync + 'static {
-    /// Returns the path and the JSON body of a request. The body may be empty.
-    fn encode(request: &Request) -> (String, String);
+    fn encode(request: &Request) -> Post;
 }
 
 /// The module kv in Quorate's HTTP API.
 pub(crate) struct KvRoutes;
 
 impl Routes for KvRoutes {
-    fn encode(request: &Request) -> (String, String) {
+    fn encode(request: &Request) -> Post {
         match request {
-            Request::Set(key) => {
-                ("/v1/call/set".to_owned(), format!(r#"{{"key":"{key}","value":"{VALUE}"}}"#))
+            Request::Set(key) => Post {
+                path: "/v1/call/set".to_owned(),
+                body: format!(r#"{{"key":"{key}","value":"{VALUE}"}}"#),
+            },
+            Request::Get(key) => {
+                Post { path: "/v1/query/get".to_owned(), body: format!(r#"{{"key":"{key}"}}"#) }
             }
-            Request::Get(key) => ("/v1/query/get".to_owned(), format!(r#"{{"key":"{key}"}}"#)),
         }
     }
 }
@@ -39,10 +56,16 @@ pub(crate) struct HttpConnection<R> {
 
 impl<R> HttpConnection<R> {
     /// Sends a POST request, and fails unless it succeeds.
-    pub(crate) async fn post(&mut self, path: &str, body: &str, has_key: bool) -> Result<()> {
-        self.put(path, body, has_key)?;
+    pub(crate) async fn post(
+        &mut self,
+        path: &str,
+        body: &str,
+        idempotency: Idempotency,
+    ) -> Result<()> {
+        self.queue_request(path, body, idempotency)?;
         let response = self.wire.read(take_response).await;
         if response.is_err() {
+            // The connection is unusable, so the next request needs a new one.
             self.wire = Wire::connect(&self.address).await?;
         }
         let response = response?;
@@ -51,10 +74,10 @@ impl<R> HttpConnection<R> {
         Ok(())
     }
 
-    fn put(&mut self, path: &str, body: &str, has_key: bool) -> Result<()> {
+    fn queue_request(&mut self, path: &str, body: &str, idempotency: Idempotency) -> Result<()> {
         let out = &mut self.wire.outgoing;
         write!(out, "POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n")?;
-        if has_key {
+        if idempotency == Idempotency::NewKey {
             write!(out, "Idempotency-Key: {:x}\r\n", fastrand::u128(..))?;
         }
         if !body.is_empty() {
@@ -75,18 +98,27 @@ impl<R: Routes> Caller for HttpConnection<R> {
     }
 
     async fn call(&mut self, request: Request) -> Result<()> {
-        let (path, body) = R::encode(&request);
-        self.post(&path, &body, matches!(request, Request::Set(_))).await
+        let Post { path, body } = R::encode(&request);
+        let idempotency = match request {
+            Request::Set(_) => Idempotency::NewKey,
+            Request::Get(_) => Idempotency::NoKey,
+        };
+        self.post(&path, &body, idempotency).await
     }
 }
 
-/// Removes a response with its head and its body.
+/// Removes the first response from the received bytes. Returns `None` while it is incomplete.
 fn take_response(bytes: &mut BytesMut) -> Result<Option<BytesMut>> {
-    let Some(end) = bytes.windows(4).position(|end| end == b"\r\n\r\n") else { return Ok(None) };
+    let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {
+        return Ok(None);
+    };
     let head = std::str::from_utf8(&bytes[..end])?;
     let mut headers = head.lines().filter_map(|line| line.split_once(':'));
     let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
     let (_, length) = length.with_context(|| format!("a response has no length: {head}"))?;
     let length = end + 4 + length.trim().parse::<usize>()?;
-    Ok((bytes.len() >= length).then(|| bytes.split_to(length)))
+    if bytes.len() < length {
+        return Ok(None);
+    }
+    Ok(Some(bytes.split_to(length)))
 }

@@ -1,4 +1,7 @@
-//! Jobs that do nothing, with a worker in Rust and one in TypeScript. The module is in TypeScript, the slower
+//! `jobs`: measures the overhead of typed jobs, with one worker in Rust and then one in TypeScript.
+//!
+//! The jobs do nothing. For each worker, it measures the delay from the command that submits a job until the module's
+//! `onDone` has run, and then the jobs per second. The cluster has three nodes. The module is in TypeScript, the slower
 //! language, so this needs Node.js and npm.
 
 use std::fs;
@@ -10,13 +13,15 @@ use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
 use quorate_client::{Client, Worker};
 use quorate_guest::TypedJobs;
-use quorate_tests::{Cluster, Process, Profile, Settings, quorate_binary, succeed};
+use quorate_tests::{Cluster, Process, Settings, succeed};
 
 use crate::cluster;
 
+/// The queue of jobs in [`MODULE`], for the worker in Rust.
 const IDLE: TypedJobs<Option<String>> = TypedJobs::new("idle");
+/// Number of loops that submit jobs while the throughput is measured.
 const SUBMITTERS: u64 = 32;
-/// `onDone` tells the session that has asked for it.
+/// `submit` adds a job. `follow` does too, and `onDone` then sends a notice to the calling session.
 const MODULE: &str = r#"import { command, defineModule, jobs, query, requests, t } from "quorate";
 
 const notices = requests(t.null());
@@ -32,6 +37,7 @@ export default defineModule({
   queries: { finished: query({ returns: t.uint(), handler: (cx) => idle.totals(cx).finished }) },
 });
 "#;
+/// The worker in TypeScript. Like the one in Rust, it runs 32 jobs at a time.
 const WORKER: &str = r#"import Client from "./client.ts";
 
 await new Client(process.argv[2]).work.idle(() => {}, { concurrency: 32 });
@@ -45,21 +51,10 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
-    let quorate =
-        binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.to_owned()))?;
+    let quorate = cluster::program(binary)?;
     let directory = tempfile::tempdir()?;
     let project = directory.path();
-    let run = |program: &Path, arguments: &str| {
-        succeed(Command::new(program).args(arguments.split(' ')).current_dir(project));
-    };
-    run(&quorate, "new . --language ts --name idle");
-    fs::remove_dir_all(project.join("tests"))?;
-    fs::write(project.join("src/module.ts"), MODULE)?;
-    fs::write(project.join("worker.ts"), WORKER)?;
-    run(Path::new("npm"), "install");
-    run(&quorate, "module build");
-    run(&quorate, "generate ts --module target/idle.wasm --out client.ts");
-    run(Path::new("npx"), "esbuild worker.ts --bundle --format=esm --outfile=worker.mjs");
+    build(&quorate, project)?;
 
     let module = project.join("target/idle.wasm").display().to_string();
     let mut cluster =
@@ -67,7 +62,9 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     let leader = cluster.wait_for_leader().await?;
     println!("worker       command to onDone: median      p99   jobs/s");
 
-    let (endpoints, (stop, stopped)) = (cluster.endpoints(), tokio::sync::oneshot::channel::<()>());
+    // The worker in Rust runs in this process, until `stop` is dropped.
+    let endpoints = cluster.endpoints();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let worker = Worker::new(move || Client::builder(endpoints.clone())).concurrency(32);
     let worker = worker.until(async { stopped.await.unwrap_or_default() });
     let worker = tokio::spawn(worker.run(&IDLE, |_, _| async { Ok(()) }));
@@ -75,6 +72,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     drop(stop);
     worker.await??;
 
+    // The worker in TypeScript is a child process.
     let url = format!("http://{}", cluster.http_address(leader));
     let _worker =
         Process::spawn(Command::new("node").args(["worker.mjs", &url]).current_dir(project));
@@ -82,36 +80,59 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     cluster::check_equal(&cluster).await
 }
 
+/// Builds the module as `target/idle.wasm` and the worker as `worker.mjs`, in a new project.
+fn build(quorate: &Path, project: &Path) -> Result<()> {
+    let run = |program: &Path, arguments: &str| {
+        succeed(Command::new(program).args(arguments.split(' ')).current_dir(project));
+    };
+    run(quorate, "new . --language ts --name idle");
+    fs::remove_dir_all(project.join("tests"))?;
+    fs::write(project.join("src/module.ts"), MODULE)?;
+    fs::write(project.join("worker.ts"), WORKER)?;
+    run(Path::new("npm"), "install");
+    run(quorate, "module build");
+    run(quorate, "generate ts --module target/idle.wasm --out client.ts");
+    run(Path::new("npx"), "esbuild worker.ts --bundle --format=esm --outfile=worker.mjs");
+    Ok(())
+}
+
+/// Prints the line of results for the worker that is running.
 async fn measure(worker: &str, cluster: &Cluster, jobs: u64) -> Result<()> {
     let client = cluster::connect(cluster).await?;
     let mut notices = client.requests().context("the requests are taken")?;
-    let mut delays = Vec::new();
+
+    // The delay: one job at a time.
+    let mut delays_ms = Vec::new();
     for _ in 0..jobs / 10 {
         let began = Instant::now();
         client.call_bytes(br#""follow""#.to_vec()).await?;
         notices.next().await.context("the session has ended")?.ack();
-        delays.push(began.elapsed().as_secs_f64() * 1000.0);
+        delays_ms.push(began.elapsed().as_secs_f64() * 1000.0);
         // The acknowledgement must not delay the next job.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    delays.sort_by(f64::total_cmp);
+    delays_ms.sort_by(f64::total_cmp);
 
+    // The throughput: submit all jobs at once, and wait until the module has counted them as finished.
     let finished = async || -> Result<u64> {
         Ok(serde_json::from_slice(&client.query_bytes(br#""finished""#.to_vec()).await?.answer)?)
     };
-    let (before, each, began) = (finished().await?, jobs / SUBMITTERS, Instant::now());
+    let before = finished().await?;
+    let jobs_each = jobs / SUBMITTERS;
+    let began = Instant::now();
     let submit = async |_| -> Result<()> {
-        for _ in 0..each {
+        for _ in 0..jobs_each {
             client.call_bytes(br#""submit""#.to_vec()).await?;
         }
         Ok(())
     };
     try_join_all((0..SUBMITTERS).map(&submit)).await?;
-    while finished().await? < before + each * SUBMITTERS {
+    while finished().await? < before + jobs_each * SUBMITTERS {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let rate = (each * SUBMITTERS) as f64 / began.elapsed().as_secs_f64();
-    let [median, p99] = [50, 99].map(|percent| delays[delays.len() * percent / 100]);
+    let rate = (jobs_each * SUBMITTERS) as f64 / began.elapsed().as_secs_f64();
+
+    let [median, p99] = [50, 99].map(|percent| delays_ms[delays_ms.len() * percent / 100]);
     println!("{worker:<29}{median:>6.1} ms{p99:>6.1} ms{rate:>9.0}");
     Ok(client.close().await?)
 }

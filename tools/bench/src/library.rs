@@ -1,4 +1,6 @@
-//! A Quorate session through the client library, as an application has it.
+//! Load on Quorate through the Rust client library, as an application uses it.
+//!
+//! The client fits both load generators: [`Caller`] is for `loops.rs`, and [`Connection`] for `closed_loop.rs`.
 
 use anyhow::{Context, Result};
 use futures::StreamExt;
@@ -33,8 +35,10 @@ async fn call(client: &Client, request: Request) -> Result<()> {
     Ok(())
 }
 
+/// A session with several requests in flight.
 pub(crate) struct LibrarySession {
     client: Client,
+    /// The requests in flight. Each one resolves to its number.
     responses: FuturesUnordered<BoxFuture<'static, Result<u64>>>,
 }
 

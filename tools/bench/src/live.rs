@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster;
-use crate::http::{HttpConnection, KvRoutes};
+use crate::http::{HttpConnection, Idempotency, KvRoutes};
 use crate::loops::Caller as _;
 
 mod visitors;
@@ -94,8 +94,10 @@ async fn measure(
     per_stream: usize,
     arguments: &Arguments,
 ) -> Result<()> {
-    let (leader, node) = (cluster.wait_for_leader().await?, cluster.follower().await?);
-    let (writes_to, address) = (cluster.http_address(leader), cluster.http_address(node));
+    let leader = cluster.wait_for_leader().await?;
+    let node = cluster.follower().await?;
+    let writes_to = cluster.http_address(leader);
+    let address = cluster.http_address(node);
     let subscriptions = keys * SUBSCRIPTIONS_PER_KEY;
     // The first query of a node creates threads and instances.
     drop(subscribe(address, &[0], keys).await?);
@@ -113,7 +115,7 @@ async fn measure(
     let total = arguments.writes * arguments.seconds;
     let (done, is_done) = watch::channel(false);
     let readers: Vec<_> =
-        streams.into_iter().map(|it| tokio::spawn(read(it, is_done.clone()))).collect();
+        streams.into_iter().map(|events| tokio::spawn(read(events, is_done.clone()))).collect();
     let began = Instant::now();
     let due =
         |write: usize| began + Duration::from_secs_f64(write as f64 / arguments.writes as f64);
@@ -129,11 +131,13 @@ async fn measure(
         written?.into_iter().for_each(|(key, _, at)| responses[key].push(at));
     }
     let seconds = began.elapsed().as_secs_f64();
-    let (busy, runs) = (cluster.usage(node)?.cpu - subscribed.cpu, runs().await? - runs_before);
+    let busy = cluster.usage(node)?.cpu - subscribed.cpu;
+    let runs = runs().await? - runs_before;
     tokio::time::sleep(Duration::from_secs(3)).await;
     done.send_replace(true);
 
-    let (mut delays, mut newest) = (Vec::new(), vec![0; subscriptions]);
+    let mut delays = Vec::new();
+    let mut newest = vec![0; subscriptions];
     for answers in try_join_all(readers).await? {
         for (subscription, value, at) in answers? {
             let covered = &responses[subscription % keys][newest[subscription]..value];
@@ -173,7 +177,8 @@ async fn subscribe(
     keys: usize,
 ) -> Result<Events<TcpStream>> {
     let query = |number: &usize| {
-        let (start, limit) = (key(number % keys), 2 + number / keys);
+        let start = key(number % keys);
+        let limit = 2 + number / keys;
         (
             number.to_string(),
             json!({"range": {"end": format!("{start}/"), "start": start, "limit": limit}}),
@@ -214,7 +219,7 @@ async fn write(address: SocketAddr, mut writes: Vec<Seen>) -> Result<Vec<Seen>> 
     for (number, value, at) in &mut writes {
         sleep_until(*at).await;
         let body = json!({"key": key(*number), "value": value.to_string()});
-        connection.post("/v1/call/set", &body.to_string(), true).await?;
+        connection.post("/v1/call/set", &body.to_string(), Idempotency::NewKey).await?;
         *at = Instant::now();
     }
     Ok(writes)

@@ -1,7 +1,10 @@
-//! A program that makes load in a process of its own.
+//! Runs a load generator in a child process, such as the programs in `clients/` and `peers/`.
 //!
-//! Its last arguments are the fields of a [`Job`]: address, work, loops in flight, and size. It answers
-//! each line of its input with a [`Tally`] as a line of JSON, and stops its loops at the end of the input.
+//! All load programs follow the same protocol:
+//!
+//! - Their last four arguments are the fields of a [`Job`]: address, work, loops in flight, and size.
+//! - They answer each line on standard input with a [`Tally`], as one line of JSON.
+//! - They stop their loops and exit when standard input is closed.
 
 use std::ffi::OsString;
 use std::process::Stdio;
@@ -16,9 +19,12 @@ use crate::driver::WARM_UP;
 use crate::loops::{Job, Tally};
 use crate::machine::name;
 
+/// The command line of a load program.
 pub(crate) struct LoadProgram {
     program: OsString,
+    /// Comes before the job: the script for an interpreter, or the name of the system for `peers/`.
     first_argument: OsString,
+    /// Time under load until the program runs at full speed.
     pub(crate) warm_up: Duration,
 }
 
@@ -34,6 +40,7 @@ impl LoadProgram {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.kill_on_drop(true).spawn();
         let mut child = child.with_context(|| format!("run {}", self.program.display()))?;
+
         let reports = BufReader::new(child.stdout.take().context("no output")?);
         let mut stderr = child.stderr.take().context("no error output")?;
         let errors = tokio::spawn(async move {
@@ -44,18 +51,21 @@ impl LoadProgram {
     }
 }
 
-/// Dropping it kills the process.
+/// A running load program. Dropping this value kills it.
 pub(crate) struct LoadProcess {
+    /// The process id.
     pub(crate) id: u32,
     child: Child,
     reports: BufReader<ChildStdout>,
+    /// Collects standard error, for the message if the program fails.
     errors: JoinHandle<std::io::Result<String>>,
 }
 
 impl LoadProcess {
     /// Returns the calls that have ended since the last time.
     pub(crate) async fn take(&mut self) -> Result<Tally> {
-        let asked = self.child.stdin.as_mut().context("no input")?.write_all(b"\n").await;
+        let stdin = self.child.stdin.as_mut().context("no input")?;
+        let asked = stdin.write_all(b"\n").await;
         let mut line = String::new();
         if asked.is_err() || self.reports.read_line(&mut line).await? == 0 {
             self.wait().await?;
@@ -68,7 +78,7 @@ impl LoadProcess {
         self.wait().await
     }
 
-    /// Closes the input, and waits for the end of the process.
+    /// Waits until the process has exited. `Child::wait` closes its standard input first, which tells it to stop.
     async fn wait(&mut self) -> Result<()> {
         let status = self.child.wait().await?;
         let errors = (&mut self.errors).await??;

@@ -1,4 +1,8 @@
-//! Writes for many minutes. A short run hides the costs that grow with the stored idempotency keys.
+//! `long`: measures whether writes over HTTP stay fast for many minutes.
+//!
+//! Nodes store the response to each idempotency key for a while, and a short run hides the costs that grow with these.
+//! One client writes to three nodes with the module kv. The program prints a line for each window of 20 s, and at the
+//! end compares the later windows with the first ones.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -17,6 +21,8 @@ use crate::{at_least, cluster, load};
 
 const WINDOW: Duration = Duration::from_secs(20);
 const WINDOWS_PER_MINUTE: usize = 3;
+/// The unit in which the file system counts the blocks of a file.
+const BLOCK_BYTES: u64 = 512;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -57,7 +63,10 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
         ClientName::Python => Some(Language::Python),
         ClientName::Http => None,
     };
-    language.map(clients::install).transpose()?;
+    if let Some(language) = language {
+        clients::install(language)?;
+    }
+
     let settings = Settings { http: true, ..cluster::settings(binary) };
     let mut cluster = Cluster::start_with(settings).await?;
     let driver = match language {
@@ -66,20 +75,25 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     };
     let leader = cluster.wait_for_leader().await?;
     let address = cluster.http_address(leader).to_string();
-    let (in_flight, size) = (arguments.in_flight, arguments.keys);
+    let in_flight = arguments.in_flight;
+    let size = arguments.keys;
     let (mut load, _) =
         driver.warm_up(Job { address, work: Work::Writes, in_flight, size }).await?;
 
     println!("seconds  writes/s   p99-ms  refused  failed  server-cpu-us  load-cpu-us  state-mib");
-    let (mut windows, mut all_refused, mut all_failed) = (Vec::new(), 0, 0);
+    let mut windows = Vec::new();
+    let mut all_refused = 0;
+    let mut all_failed = 0;
     let mut began = Instant::now();
     for number in 1..=arguments.minutes * WINDOWS_PER_MINUTE {
         let (tally, cost) = load.measure(WINDOW, || load::usages(&cluster)).await?;
         let seconds = began.elapsed().as_secs_f64();
         began = Instant::now();
         let latencies = Latencies(tally.latencies);
-        let (rate, p99_ms) =
-            (latencies.count() / seconds, f64::from(latencies.quantiles()[1]) / 1e3);
+        let rate = latencies.count() / seconds;
+        let [_, p99_us, _] = latencies.quantiles();
+        let p99_ms = f64::from(p99_us) / 1e3;
+        // Microseconds of CPU time for each write.
         let [server_cpu, load_cpu] = [cost.server_cpu, cost.load_cpu]
             .map(|cpu| cpu.as_secs_f64() * 1e6 / cost.seconds / rate);
         let refused = refusals(&cluster).await? - all_refused;
@@ -106,17 +120,19 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     Ok(())
 }
 
-/// Compares the rate of the last minute with the first, and the worst 99th percentile with the first.
+/// Returns two ratios: the last minute's rate to the first minute's, and the worst window's 99th percentile to the
+/// first window's.
 fn ratios(windows: &[Window]) -> (f64, f64) {
     let rates = || windows.iter().map(|window| window.rate);
     let first: f64 = rates().take(WINDOWS_PER_MINUTE).sum();
     let last: f64 = rates().rev().take(WINDOWS_PER_MINUTE).sum();
     // A window without any response has no percentile, and is the worst.
     let p99 = |window: &Window| if window.rate > 0.0 { window.p99_ms } else { f64::INFINITY };
-    (last / first, windows.iter().map(p99).fold(0.0, f64::max) / p99(&windows[0]))
+    let worst_p99 = windows.iter().map(p99).fold(0.0, f64::max);
+    (last / first, worst_p99 / p99(&windows[0]))
 }
 
-/// Returns the requests that the nodes have answered with an error since their start. A generated
+/// Returns the number of requests that the nodes have answered with an error since their start. A generated
 /// client repeats such a request, so its caller may see no failure.
 async fn refusals(cluster: &Cluster) -> Result<u64> {
     let mut refusals = 0;
@@ -128,21 +144,29 @@ async fn refusals(cluster: &Cluster) -> Result<u64> {
     Ok(refusals)
 }
 
+/// Adds up the HTTP requests with a status 4xx or 5xx in the text of `/metrics`.
 fn error_responses(metrics: &str) -> Result<u64> {
-    let series = metrics.lines().filter(|it| it.starts_with("quorate_http_requests_total{"));
-    let errors = series.filter(|it| it.contains("status=\"4") || it.contains("status=\"5"));
-    errors
-        .map(|it| Ok(it.rsplit_once(' ').context("a series has no value")?.1.parse::<u64>()?))
-        .sum()
+    let mut errors = 0;
+    for line in metrics.lines() {
+        let counts_requests = line.starts_with("quorate_http_requests_total{");
+        let is_error = line.contains("status=\"4") || line.contains("status=\"5");
+        if counts_requests && is_error {
+            let (_, value) = line.rsplit_once(' ').context("a series has no value")?;
+            errors += value.parse::<u64>()?;
+        }
+    }
+    Ok(errors)
 }
 
-/// Returns the most disk space that `state.redb` takes on a node.
+/// Returns the disk space of the largest `state.redb` among the nodes.
 fn state_bytes(cluster: &Cluster) -> Result<u64> {
-    cluster.ids().into_iter().try_fold(0, |most, id| {
+    let mut largest: u64 = 0;
+    for id in cluster.ids() {
         let file = cluster.data_dir(id).join("state.redb");
         let metadata = file.metadata().with_context(|| format!("read {}", file.display()))?;
-        Ok(most.max(metadata.blocks() * 512))
-    })
+        largest = largest.max(metadata.blocks() * BLOCK_BYTES);
+    }
+    Ok(largest)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
-//! Loops that each make one call after the other, as an application does with a client library. The
-//! program in `peers/` shares this file, so all systems get their load from the same code.
+//! Generates load with a fixed number of loops. Each loop makes one call after the other through a client
+//! library, as an application does.
+//!
+//! A system takes part by implementing [`Caller`]. [`start`] runs a [`Job`] against it, and the loops count their calls
+//! in a shared [`Tally`]. The program in `peers/` shares this file, so all systems get their load from the same code.
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,9 +18,9 @@ use tokio::time::{interval, sleep, timeout};
 
 use crate::requests::{Request, key, random_keys};
 
-/// Connections that share the writes or reads, if a connection can have several in flight.
+/// Number of connections among which the loops are divided, if a connection can have several calls in flight.
 const CONNECTIONS: usize = 8;
-/// Pause of a loop after a failed call.
+/// A loop waits for this long after a failed call.
 const BACKOFF: Duration = Duration::from_millis(10);
 /// Time between the attempts to write while there is no leader.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
@@ -48,14 +51,14 @@ pub(crate) trait Caller: Sized + Send + Sync + 'static {
     }
 }
 
-/// The first three kinds of work end by themselves. The others go on until [`Loops::finish`].
+/// The action of the loops. `Prepare`, `Fill` and `Failover` end by themselves. The others run until [`Loops::finish`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Work {
     /// See [`Caller::prepare`].
     Prepare,
     /// Sets each key once.
     Fill,
-    /// Tries to write at several addresses, which commas separate, until a write succeeds.
+    /// Tries to write at each of several comma-separated addresses, until a write succeeds.
     Failover,
     Writes,
     Reads,
@@ -63,6 +66,7 @@ pub(crate) enum Work {
     Transfers,
 }
 
+/// Describes one load.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     /// Host and port of the server.
@@ -74,7 +78,7 @@ pub(crate) struct Job {
     pub(crate) size: u64,
 }
 
-/// The calls that have ended in some time.
+/// Counts the calls that have ended during some period.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Tally {
@@ -90,6 +94,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
+    /// Counts a successful call that ends now.
     pub(crate) fn succeed(&mut self, started: Instant) {
         self.latencies.push(u32::try_from(started.elapsed().as_micros()).unwrap_or(u32::MAX));
     }
@@ -114,7 +119,11 @@ impl Progress {
     /// Makes a call, and counts its outcome.
     async fn count(&self, call: impl Future<Output = Result<()>>) {
         let started = Instant::now();
-        let Err(error) = call.await else { return self.tally().succeed(started) };
+        let Err(error) = call.await else {
+            self.tally().succeed(started);
+            return;
+        };
+        // The block releases the lock before the sleep.
         {
             let mut tally = self.tally();
             tally.failed += 1;
@@ -124,7 +133,7 @@ impl Progress {
     }
 }
 
-/// Running loops.
+/// A handle of the running loops of one job.
 pub(crate) struct Loops {
     progress: Arc<Progress>,
     task: JoinHandle<Result<()>>,
@@ -148,14 +157,14 @@ impl Loops {
         self.task.is_finished()
     }
 
-    /// Waits for the last responses, so that they do not slow down the next measurement.
+    /// Stops the loops. Waits for the last responses, so that they do not slow down the next measurement.
     pub(crate) async fn finish(self) -> Result<()> {
         self.progress.should_stop.store(true, Ordering::Relaxed);
         self.task.await?
     }
 }
 
-/// Starts any work but transfers.
+/// Starts the loops of a job. For transfers, use `transfers::start` instead.
 pub(crate) fn start<C: Caller>(job: Job) -> Loops {
     Loops::spawn(|progress| async move {
         match job.work {
@@ -166,23 +175,34 @@ pub(crate) fn start<C: Caller>(job: Job) -> Loops {
     })
 }
 
-/// Runs the loops of each connection in one task.
+/// The number of a loop, and its handle of a connection.
+struct LoopCaller<C> {
+    number: usize,
+    caller: C,
+}
+
+/// Connects all loops, and then runs them. The loops that share a connection share a task.
 async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
     // A busy server is slow to accept connections, so the load begins after the last one.
-    let mut connections: Vec<Vec<(usize, C)>> = Vec::new();
-    for n in 0..job.in_flight {
-        let earlier = connections.get_mut(n % CONNECTIONS).filter(|_| job.work != Work::Sessions);
-        if let Some(loops) = earlier
-            && let Some(caller) = loops[0].1.share()
+    let mut connections: Vec<Vec<LoopCaller<C>>> = Vec::new();
+    for number in 0..job.in_flight {
+        // A loop that creates sessions needs a connection of its own.
+        if job.work != Work::Sessions
+            && let Some(sharing) = connections.get_mut(number % CONNECTIONS)
+            && let Some(caller) = sharing[0].caller.share()
         {
-            loops.push((n, caller));
+            sharing.push(LoopCaller { number, caller });
         } else {
-            connections.push(vec![(n, C::connect(&job.address).await?)]);
+            let caller = C::connect(&job.address).await?;
+            connections.push(vec![LoopCaller { number, caller }]);
         }
     }
+
     let mut tasks = JoinSet::new();
     for callers in connections {
-        let start = |(n, caller)| run_loop(caller, n, job.clone(), Arc::clone(&progress));
+        let start = |LoopCaller { number, caller }: LoopCaller<C>| {
+            run_loop(caller, number, job.clone(), Arc::clone(&progress))
+        };
         let loops: FuturesUnordered<_> = callers.into_iter().map(start).collect();
         tasks.spawn(loops.try_collect::<()>());
     }
@@ -194,19 +214,22 @@ async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
 
 async fn run_loop<C: Caller>(
     mut caller: C,
-    n: usize,
+    loop_number: usize,
     job: Job,
     progress: Arc<Progress>,
 ) -> Result<()> {
     if job.work == Work::Fill {
-        for number in (n as u64..job.size).step_by(job.in_flight) {
+        // The loops take the keys in turn.
+        for number in (loop_number as u64..job.size).step_by(job.in_flight) {
             caller.call(Request::Set(key(number))).await?;
         }
         return Ok(());
     }
-    for key in random_keys(n, job.size) {
+    for key in random_keys(loop_number, job.size) {
+        if progress.should_stop() {
+            break;
+        }
         match job.work {
-            _ if progress.should_stop() => break,
             Work::Writes => progress.count(caller.call(Request::Set(key))).await,
             Work::Reads => progress.count(caller.call(Request::Get(key))).await,
             Work::Sessions => progress.count(caller.create_session(&job.address)).await,
@@ -216,8 +239,8 @@ async fn run_loop<C: Caller>(
     Ok(())
 }
 
-/// Begins writes with new clients at all servers again and again, until one succeeds. So the backoff of
-/// a library does not count.
+/// Starts a write with a new client at each address, every 25 ms, until one succeeds. New clients keep a
+/// library's own backoff out of the measured time.
 async fn write_to_any<C: Caller>(addresses: &str) -> Result<()> {
     let mut ticks = interval(ATTEMPT_INTERVAL);
     let mut attempts = FuturesUnordered::new();

@@ -28,7 +28,7 @@ use quorate_storage::{Identity, LogPosition, NoLog};
 pub(crate) enum StateKind {
     /// A map in memory
     Map,
-    /// The state store of a node, in a temporary folder
+    /// The state store of a node, in a temporary directory
     Store,
 }
 

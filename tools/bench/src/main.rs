@@ -1,4 +1,6 @@
-//! Measures Quorate on this computer. README.md has the method, and docs/reference/performance.md the results.
+//! Quorate's benchmarks. Each subcommand starts the servers that it needs on this machine, and prints a table.
+//!
+//! README.md has the method, and docs/reference/performance.md the results.
 
 mod apply;
 mod backup;
@@ -48,7 +50,7 @@ use clap::{Parser, Subcommand};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measure Quorate on this computer
+/// Measure Quorate on this machine
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The program `quorate` to measure. By default, the current code is built.
@@ -96,16 +98,19 @@ enum Command {
     Migrate(migrate::Arguments),
 }
 
+/// Parses an argument that must name a file.
 fn existing_file(text: &str) -> Result<PathBuf> {
     let path = PathBuf::from(text);
     ensure!(path.is_file(), "there is no such file");
     Ok(path)
 }
 
+/// Returns a parser for a number with a minimum.
 fn at_least(least: u64) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(least..)
 }
 
+/// Parses a number of seconds, such as `2.5`.
 fn seconds(text: &str) -> Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }

@@ -1,4 +1,8 @@
-//! Partitions and the relay, with the template `partitioned` and one more command, which only computes.
+//! `partitions`: measures what a second partition gains, and what messages between partitions cost.
+//!
+//! The module is the template `partitioned`, a bank, with one more command that only burns CPU time. The first table
+//! compares the rate of that command on one and on two partitions. The second table has transfers from partition 1
+//! to partition 2, whose messages `quorate relay` carries: their rate with a full outbox, and the delay of a single one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,12 +13,13 @@ use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
 use quorate_client::{Client, PartitionedClient};
 use quorate_guest::partition_of;
-use quorate_tests::{Cluster, Process, Profile, Settings, quorate_binary, succeed};
+use quorate_tests::{Cluster, Process, Settings, succeed};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{cluster, seconds};
 
+/// Replaces the first line of the template's `impl` block, to add the command `compute`.
 const BUSY_COMMAND: &str = "impl Bank {
     #[command(key = account)]
     fn compute(_: &mut Context<Self>, account: String) -> Result<u64> {
@@ -22,8 +27,10 @@ const BUSY_COMMAND: &str = "impl Bank {
         Ok((0..500_000).fold(account.len() as u64, step))
     }
 ";
+/// Commands in flight for each partition.
 const IN_FLIGHT: u64 = 64;
 const ROUNDS: usize = 3;
+/// Number of messages that are sent one at a time, to measure the delay.
 const LONE_MESSAGES: u64 = 100;
 
 #[derive(Debug, clap::Args)]
@@ -36,8 +43,10 @@ pub(crate) struct Arguments {
     messages: u64,
 }
 
+/// A running bank, with a cluster for each partition.
 struct Service {
     quorate: PathBuf,
+    /// The working directory of the CLI. Its `services.toml` lists the partitions.
     directory: TempDir,
     client: PartitionedClient,
     /// An account in each partition.
@@ -46,8 +55,7 @@ struct Service {
 }
 
 pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
-    let quorate =
-        binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.to_owned()))?;
+    let quorate = cluster::program(binary)?;
     let project = tempfile::tempdir()?;
     let module = build(&quorate, project.path())?;
 
@@ -71,12 +79,14 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     Ok(())
 }
 
+/// Returns the CLI with the arguments in `line`.
 fn command(quorate: &Path, directory: &Path, line: &str) -> Command {
     let mut command = Command::new(quorate);
     command.args(line.split(' ')).current_dir(directory);
     command
 }
 
+/// Builds the module in a new project, and returns its file.
 fn build(quorate: &Path, project: &Path) -> Result<PathBuf> {
     succeed(&mut command(quorate, project, "new . --template partitioned --name bank"));
     let source = project.join("src/lib.rs");
@@ -87,29 +97,33 @@ fn build(quorate: &Path, project: &Path) -> Result<PathBuf> {
 }
 
 impl Service {
+    /// Starts `count` partitions of `nodes` nodes each, deploys the module, and opens an account in each partition.
     async fn start(quorate: &Path, module: &Path, count: u32, nodes: u16) -> Result<Self> {
-        let (directory, mut clusters) = (tempfile::tempdir()?, Vec::new());
+        let directory = tempfile::tempdir()?;
+        let mut clusters = Vec::new();
         for _ in 0..count {
             let settings = Settings { nodes, ..cluster::settings(Some(quorate)) };
             clusters.push(Cluster::start_with(settings).await?);
         }
-        let table = |it: &Cluster| {
-            format!("[[services.bank.partitions]]\nendpoints = {:?}\n", it.endpoints())
+        let table = |cluster: &Cluster| {
+            format!("[[services.bank.partitions]]\nendpoints = {:?}\n", cluster.endpoints())
         };
         let services: String = clusters.iter().map(table).collect();
         fs::write(directory.path().join("services.toml"), services)?;
         succeed(command(quorate, directory.path(), "--service bank module deploy").arg(module));
 
-        let client =
-            PartitionedClient::new(clusters.iter().map(|it| Client::builder(it.endpoints())))?;
+        let builders = clusters.iter().map(|cluster| Client::builder(cluster.endpoints()));
+        let client = PartitionedClient::new(builders)?;
         client.connect().await?;
-        let account = |partition| {
+        let account_in = |partition| {
             let mut names = (0..10_000).map(|number| format!("account-{number}"));
             names.find(|name| partition_of(name, count) == partition).context("no key fits")
         };
-        let accounts = (1..=count).map(account).collect::<Result<_>>()?;
+        let accounts = (1..=count).map(account_in).collect::<Result<_>>()?;
         let quorate = quorate.to_owned();
         let service = Self { quorate, directory, client, accounts, _clusters: clusters };
+
+        // The first account gets the money for all transfers.
         for account in &service.accounts {
             service.call(account, json!({ "open": { "account": account } })).await?;
         }
@@ -125,7 +139,7 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the commands per second of all partitions together.
+    /// Sends the command `compute` for `time`. Returns the commands per second of all partitions together.
     async fn compute(&self, time: Duration) -> Result<f64> {
         let began = Instant::now();
         let send = async |account: &String| -> Result<u64> {
@@ -141,38 +155,45 @@ impl Service {
         Ok(count as f64 / began.elapsed().as_secs_f64())
     }
 
+    /// Transfers 1 from partition 1 to partition 2, which takes one message.
     async fn transfer(&self) -> Result<()> {
-        let (from, to) = (&self.accounts[0], &self.accounts[1]);
+        let from = &self.accounts[0];
+        let to = &self.accounts[1];
         self.call(from, json!({ "transfer": { "from": from, "to": to, "amount": 1 } })).await
     }
 
-    /// Returns the number of messages that have taken effect.
+    /// Returns the number of messages that have taken effect, which is the total of the money in partition 2.
     async fn received(&self) -> Result<u64> {
         let answer = self.client.partitions()[1].query_bytes(br#""total""#.to_vec()).await?;
         Ok(serde_json::from_slice(&answer.answer)?)
     }
 
-    /// Fills the outbox, and starts the relay. Returns its messages per second, including the time of its start.
+    /// Fills the outbox, and then starts the relay. Returns its messages per second, startup included, and the running relay.
     async fn carry(&self, messages: u64) -> Result<(f64, Process)> {
-        let each = messages / IN_FLIGHT;
+        let per_sender = messages / IN_FLIGHT;
         let send = async |_| -> Result<()> {
-            for _ in 0..each {
+            for _ in 0..per_sender {
                 self.transfer().await?;
             }
             Ok(())
         };
         try_join_all((0..IN_FLIGHT).map(&send)).await?;
+        let sent = per_sender * IN_FLIGHT;
+
         let began = Instant::now();
         let relay = Process::spawn(&mut command(&self.quorate, self.directory.path(), "relay"));
-        while self.received().await? < each * IN_FLIGHT {
+        while self.received().await? < sent {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Ok(((each * IN_FLIGHT) as f64 / began.elapsed().as_secs_f64(), relay))
+        let rate = sent as f64 / began.elapsed().as_secs_f64();
+        Ok((rate, relay))
     }
 
-    /// Returns the median and the 99th percentile in ms, from sending a command until a query shows its message.
+    /// Sends transfers one at a time, at random intervals. Returns the median and the 99th percentile of the
+    /// milliseconds from sending the command until a query in partition 2 shows its effect.
     async fn lone_messages(&self) -> Result<[f64; 2]> {
-        let (before, mut delays) = (self.received().await?, Vec::new());
+        let before = self.received().await?;
+        let mut delays = Vec::new();
         for number in 1..=LONE_MESSAGES {
             tokio::time::sleep(Duration::from_millis(fastrand::u64(100..400))).await;
             let began = Instant::now();

@@ -1,4 +1,4 @@
-//! The keys and values of all loads. The program in `peers/` shares this file.
+//! The keys, values and requests that all loads use. The program in `peers/` shares this file.
 
 /// Value of each key that is set: 128 bytes.
 pub(crate) const VALUE: &str = match std::str::from_utf8(&[b'v'; 128]) {
@@ -19,7 +19,7 @@ pub(crate) fn key(number: u64) -> String {
     format!("key-{number:07}")
 }
 
-/// Returns keys in a fixed pseudo-random order, without an end.
+/// Returns an endless pseudo-random sequence of the first `keys` keys. The same seed gives the same sequence.
 pub(crate) fn random_keys(seed: usize, keys: u64) -> impl Iterator<Item = String> + Send {
     let mut random = fastrand::Rng::with_seed(seed as u64);
     std::iter::repeat_with(move || key(random.u64(..keys)))

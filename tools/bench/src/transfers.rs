@@ -1,5 +1,7 @@
-//! Transfers between accounts that must not be overdrawn, and the audit after them. The program in
-//! `peers/` shares this file.
+//! The load `transfers`: clients move random amounts between accounts, which must never be overdrawn.
+//!
+//! A system takes part by implementing [`Bank`]. Each client adds up its acknowledged transfers. At the end, an audit
+//! compares all balances with these sums. The program in `peers/` shares this file.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::loops::{Caller, Job, Loops, Progress};
 
-/// Balance of a new account. It is so low that some transfers are refused.
+/// Balance of a new account. It is low enough that some transfers are refused.
 const OPENING_BALANCE: i64 = 1000;
 const AMOUNT_MAX: i64 = 100;
 
@@ -44,16 +46,21 @@ pub(crate) fn start<B: Bank>(job: Job) -> Loops {
 }
 
 async fn run<B: Bank>(job: Job, progress: Arc<Progress>) -> Result<()> {
-    let set = fastrand::u32(..);
-    let names: Arc<[String]> = (0..job.size).map(|n| format!("acct-{set:08x}-{n:05}")).collect();
-    let share = names.len().div_ceil(job.in_flight);
+    // Each run has accounts of its own, because several runs use the same servers.
+    let run_id = fastrand::u32(..);
+    let names: Arc<[String]> = (0..job.size).map(|n| format!("acct-{run_id:08x}-{n:05}")).collect();
+    let accounts_each = names.len().div_ceil(job.in_flight);
+
+    // Each client opens its share of the accounts.
     let mut banks = Vec::new();
     for _ in 0..job.in_flight {
         banks.push(B::connect(&job.address).await?);
     }
-    let opening: Vec<_> = banks.iter_mut().zip(names.chunks(share)).map(open_accounts).collect();
+    let opening: Vec<_> =
+        banks.iter_mut().zip(names.chunks(accounts_each)).map(open_accounts).collect();
     try_join_all(opening).await?;
 
+    // Transfer until the loops are stopped.
     let mut clients = JoinSet::new();
     for (bank, seed) in banks.drain(..).zip(0..) {
         clients.spawn(transfer(bank, seed, Arc::clone(&names), Arc::clone(&progress)));
@@ -62,10 +69,13 @@ async fn run<B: Bank>(job: Job, progress: Arc<Progress>) -> Result<()> {
     while let Some(ended) = clients.join_next().await {
         let (bank, changes) = ended??;
         banks.push(bank);
-        expected.iter_mut().zip(changes).for_each(|(balance, change)| *balance += change);
+        for (balance, change) in expected.iter_mut().zip(changes) {
+            *balance += change;
+        }
     }
 
-    let reading: Vec<_> = banks.iter_mut().zip(names.chunks(share)).map(balances).collect();
+    // Each client reads its share of the accounts, for the audit.
+    let reading: Vec<_> = banks.iter_mut().zip(names.chunks(accounts_each)).map(balances).collect();
     check(&try_join_all(reading).await?.concat(), &expected)
 }
 
@@ -84,7 +94,7 @@ async fn balances<B: Bank>((bank, names): (&mut B, &[String])) -> Result<Vec<i64
     Ok(balances)
 }
 
-/// Makes transfers until the loops stop. Returns the sum that they have added to each account.
+/// Makes transfers until the loops stop. Returns the connection, and the net amount that it has added to each account.
 async fn transfer<B: Bank>(
     mut bank: B,
     seed: u64,
@@ -95,6 +105,7 @@ async fn transfer<B: Bank>(
     let mut changes = vec![0; names.len()];
     while !progress.should_stop() {
         let from = random.usize(..names.len());
+        // Any account but the sender.
         let to = (from + random.usize(1..names.len())) % names.len();
         let amount = random.i64(1..=AMOUNT_MAX);
         let started = Instant::now();
@@ -112,9 +123,10 @@ async fn transfer<B: Bank>(
     Ok((bank, changes))
 }
 
-/// `expected` has the balances that follow from the acknowledged transfers.
+/// The audit. `expected` has the balances that follow from the acknowledged transfers.
 fn check(balances: &[i64], expected: &[i64]) -> Result<()> {
-    let (sum, opened) = (balances.iter().sum::<i64>(), OPENING_BALANCE * expected.len() as i64);
+    let sum = balances.iter().sum::<i64>();
+    let opened = OPENING_BALANCE * expected.len() as i64;
     ensure!(sum == opened, "the accounts have {sum} together, but began with {opened}");
     for (n, (balance, expected)) in balances.iter().zip(expected).enumerate() {
         ensure!(*balance >= 0, "account {n} is overdrawn: {balance}");

@@ -1,4 +1,8 @@
-//! A large table gets a new field and a new index, while clients write. README.md explains the figures.
+//! `upgrade`: measures how much clients notice when a large table gets a new field and a new index.
+//!
+//! It fills one table in a cluster of three nodes. Then it deploys the versions in `upgrade/modules.rs` one after the other,
+//! while writers replace random rows. After a deployment, the module upgrades rows or fills the index in the background.
+//! For comparison, a blocking migration of all rows comes last. README.md explains the figures.
 
 mod modules;
 
@@ -9,18 +13,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use quorate_admin_api::{ModuleOverview, TableWork};
 use quorate_client::Client;
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
+use quorate_tests::{Cluster, Settings};
 
 use self::modules::{Language, Modules, Version};
 use crate::closed_loop::{Load, Phase, Record};
 use crate::timeline::{Acknowledgements, Timeline};
 use crate::{cluster, load};
 
+/// Size of the batches in which the table is filled.
 const ROWS_PER_COMMAND: u64 = 500;
 /// Interval at which the memory and the background work are read.
 const POLL: Duration = Duration::from_millis(250);
 /// Time in which the writers run alone before a deployment.
-const BEFORE: Duration = Duration::from_secs(8);
+const BASELINE_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -32,7 +37,7 @@ pub(crate) struct Arguments {
     /// Clients that each replace one random row after the other
     #[arg(long, value_parser = crate::at_least(1), default_value_t = 4)]
     writers: usize,
-    /// Seconds for which they go on during the background work. The rest of it has the cluster to itself
+    /// Seconds for which the writers go on during the background work. The rest of that work runs without them
     #[arg(long, value_parser = crate::seconds, default_value = "15")]
     seconds: Duration,
     /// Keep the built modules here, and use those of an earlier run
@@ -41,11 +46,10 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
-    let quorate =
-        binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.to_owned()))?;
+    let quorate = cluster::program(binary)?;
     let temporary = tempfile::tempdir()?;
-    let directory =
-        std::path::absolute(arguments.modules.as_deref().unwrap_or_else(|| temporary.path()))?;
+    let directory = arguments.modules.as_deref().unwrap_or_else(|| temporary.path());
+    let directory = std::path::absolute(directory)?;
     for &language in &arguments.languages {
         let modules = Modules::build(&quorate, language, &directory)?;
         for &rows in &arguments.rows {
@@ -66,7 +70,7 @@ struct Table<'a> {
     modules: &'a Modules,
     arguments: &'a Arguments,
     rows: u64,
-    /// The most resident bytes that a node has had.
+    /// The largest resident memory that any node has had, in bytes.
     memory_max: u64,
 }
 
@@ -104,17 +108,21 @@ impl Table<'_> {
         Ok(client.close().await?)
     }
 
-    /// Prints all columns of a line but the last one.
+    /// Deploys a version while the writers run. Prints its line of the table, except for the last column.
     async fn deploy_under_load(&mut self, version: Version) -> Result<()> {
         let phase = Arc::new(Phase::default());
         let writers = self.start_writers(&phase).await?;
+
+        // Three periods: the writers alone, the deployment with its check of the data, and the background work.
         let began = Instant::now();
-        tokio::time::sleep(BEFORE).await;
+        tokio::time::sleep(BASELINE_TIME).await;
         let checking = Instant::now();
         self.deploy(version, &[]).await?;
         let activated = Instant::now();
-        while activated.elapsed() < self.arguments.seconds && self.work().await?.is_some() {
-            self.wait().await?;
+        while activated.elapsed() < self.arguments.seconds
+            && self.background_work().await?.is_some()
+        {
+            self.wait_and_sample().await?;
         }
         let ended = Instant::now();
         phase.end();
@@ -122,10 +130,10 @@ impl Table<'_> {
         let timeline = Timeline::of(writers).await?;
         let between = |start: Instant, end: Instant| timeline.window(start, end - start);
         let before = between(began, checking);
-        let background = match between(activated, ended).per_second {
-            _ if ended - activated < POLL => "-".to_owned(),
-            rate => format!("{rate:.0}"),
-        };
+        let background_rate = between(activated, ended).per_second;
+        let had_background_work = ended - activated >= POLL;
+        let background =
+            if had_background_work { format!("{background_rate:.0}") } else { "-".to_owned() };
         print!(
             "{:<15}{:>8.1}{:>26}{:>8}{:>18.0}{:>7.0}{background:>12}",
             format!("{version:?}"),
@@ -147,29 +155,31 @@ impl Table<'_> {
         Ok(writers)
     }
 
+    /// Runs `quorate module deploy`, and samples the memory until it has ended.
     async fn deploy(&mut self, version: Version, flags: &[&str]) -> Result<()> {
         let mut command = self.cluster.quorate_command(&["module", "deploy", "--wait", "1h"]);
         command.arg(self.modules.file(version)).args(flags);
         let deploying = tokio::task::spawn_blocking(move || command.output());
         while !deploying.is_finished() {
-            self.wait().await?;
+            self.wait_and_sample().await?;
         }
         let output = deploying.await??;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
 
-    /// Returns the rows per second, if work was left.
+    /// Waits until the background work is done. Returns its rows per second, or `None` if no work was left.
     async fn finish_background_work(&mut self) -> Result<Option<f64>> {
-        let Some(first) = self.work().await? else { return Ok(None) };
+        let Some(first) = self.background_work().await? else { return Ok(None) };
         let began = Instant::now();
-        while self.work().await?.is_some() {
-            self.wait().await?;
+        while self.background_work().await?.is_some() {
+            self.wait_and_sample().await?;
         }
         Ok(Some((self.rows - first.done) as f64 / began.elapsed().as_secs_f64()))
     }
 
-    async fn work(&mut self) -> Result<Option<TableWork>> {
+    /// Asks the leader for the progress of the background work. Returns `None` if there is none.
+    async fn background_work(&mut self) -> Result<Option<TableWork>> {
         let leader = self.cluster.wait_for_leader().await?;
         let (_, overview) = self.cluster.get(leader, "/v1/modules").await?;
         let overview: ModuleOverview = serde_json::from_str(&overview)?;
@@ -178,14 +188,15 @@ impl Table<'_> {
         Ok(work)
     }
 
-    /// Lets a moment pass, and notes the memory.
-    async fn wait(&mut self) -> Result<()> {
+    /// Sleeps for [`POLL`], and updates `memory_max`.
+    async fn wait_and_sample(&mut self) -> Result<()> {
         tokio::time::sleep(POLL).await;
         self.memory_max = self.memory_max.max(load::resident(&self.cluster)?);
         Ok(())
     }
 }
 
+/// One writer: replaces random rows until the phase ends.
 async fn replace_rows(client: Client, rows: u64, phase: Arc<Phase>) -> Result<Acknowledgements> {
     let mut acknowledgements = Acknowledgements::default();
     while !phase.has_ended() {
@@ -197,6 +208,7 @@ async fn replace_rows(client: Client, rows: u64, phase: Arc<Phase>) -> Result<Ac
     Ok(acknowledgements)
 }
 
+/// Gives new random content to `count` rows, from the id `first` on.
 async fn write(client: &Client, first: u64, count: u64) -> Result<()> {
     let command = serde_json::json!({ "write": { "first": first, "count": count } });
     client.call_bytes(command.to_string().into()).await?;

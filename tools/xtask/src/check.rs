@@ -1,11 +1,11 @@
-//! `cargo xtask check`: checks formatting, lints and dependencies.
+//! `cargo xtask check`: checks formatting, lints, spellings and dependencies.
 
 use std::process::Command;
 
 use anyhow::Result;
 use quorate_toolchain::process;
 
-use crate::{dependencies, scripts, workspace};
+use crate::{dependencies, scripts, spellings, workspace};
 
 pub(crate) fn run() -> Result<()> {
     without_compiling()?;
@@ -21,6 +21,7 @@ pub(crate) fn run() -> Result<()> {
 pub(crate) fn without_compiling() -> Result<()> {
     process::run(&mut Command::new(workspace::root().join("tools/check-tools")))?;
     process::run(workspace::cargo().args(["fmt", "--all", "--check"]))?;
+    spellings::check()?;
     dependencies::check()?;
     scripts::lint()
 }

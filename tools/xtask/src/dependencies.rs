@@ -41,32 +41,35 @@ pub(crate) fn check() -> Result<()> {
         file!(),
         problems.join("\n")
     );
-    // This fails if a crate lacks the text of its licence. No package could be built then.
+
+    // This script fails if a crate lacks the text of its licence. No package could be built then.
     process::read(&mut Command::new(workspace::root().join("packaging/notices")))?;
     Ok(())
 }
 
-/// Returns the reason to refuse a package of `cargo metadata`.
+/// Returns the reason to refuse a package that `cargo metadata` lists, or `None` if it is acceptable.
 fn problem(package: &Value) -> Option<String> {
     let text = |field: &str| package[field].as_str();
-    let is_from_default_registry =
-        text("source").is_some_and(|it| it.starts_with("registry+") && it.ends_with(DEFAULT_INDEX));
-    let problem = match text("license") {
-        _ if !is_from_default_registry => {
-            format!("comes from {}", text("source").or_else(|| text("manifest_path"))?)
+    let is_from_default_registry = text("source")
+        .is_some_and(|source| source.starts_with("registry+") && source.ends_with(DEFAULT_INDEX));
+    let problem = if is_from_default_registry {
+        match text("license") {
+            Some(licence) if is_allowed(licence) => return None,
+            Some(licence) => format!("has the licence {licence}"),
+            None => "names no licence".to_owned(),
         }
-        None => "names no licence".to_owned(),
-        Some(licence) if !is_allowed(licence) => format!("has the licence {licence}"),
-        Some(_) => return None,
+    } else {
+        // A dependency on a path has no source.
+        format!("comes from {}", text("source").or_else(|| text("manifest_path"))?)
     };
     Some(format!("  {} {} {problem}", text("name")?, text("version")?))
 }
 
+/// Returns true if the licences in [`LICENCES`] satisfy this SPDX expression, such as `MIT OR Apache-2.0`.
 fn is_allowed(licence: &str) -> bool {
     // Old crates write `MIT/Apache-2.0`. An exception, such as LLVM's, only allows more.
-    Expression::parse_mode(licence, ParseMode::LAX).is_ok_and(|expression| {
-        expression.evaluate(|it| it.license.id().is_some_and(|id| LICENCES.contains(&id.name)))
-    })
+    let Ok(expression) = Expression::parse_mode(licence, ParseMode::LAX) else { return false };
+    expression.evaluate(|term| term.license.id().is_some_and(|id| LICENCES.contains(&id.name)))
 }
 
 #[cfg(test)]

@@ -55,7 +55,8 @@ pub(crate) fn build(targets: &[&str]) -> Result<Vec<TestExecutable>> {
     let mut cargo = cargo_with_clippy("test");
     cargo.args(["--no-run", "--message-format=json"]).args(targets).stderr(Stdio::inherit());
     let output = cargo.output().with_context(|| format!("run {cargo:?}"))?;
-    let (mut executables, mut is_clean) = (Vec::new(), true);
+    let mut executables = Vec::new();
+    let mut is_clean = true;
     for message in String::from_utf8(output.stdout)?.lines() {
         let message: serde_json::Value = serde_json::from_str(message)?;
         if let Some(text) = message["message"]["rendered"].as_str() {

@@ -10,6 +10,8 @@ mod package;
 mod python;
 mod scripts;
 mod soak;
+mod sources;
+mod spellings;
 mod test;
 mod workspace;
 
@@ -29,7 +31,7 @@ struct XtaskArgs {
 
 #[derive(Subcommand)]
 enum XtaskCommand {
-    /// Check formatting, lints of Rust and of scripts, and the licences and sources of dependencies
+    /// Check formatting, lints of Rust and of scripts, banned spellings, and the licences and sources of dependencies
     Check,
     /// Check the same, and run all tests but the long ones
     Test,

@@ -37,7 +37,7 @@ pub(crate) struct ModuleCArgs {
     /// Compare the module with the one in modules/prebuilt, and change nothing
     #[arg(long)]
     check: bool,
-    /// Compiler, with wasm-ld in the same folder or on the PATH
+    /// Compiler, with wasm-ld in the same directory or on the PATH
     #[arg(long, env = "QUORATE_CLANG", value_name = "FILE", default_value = CLANG)]
     clang: PathBuf,
 }

@@ -112,7 +112,7 @@ fn build(toolchain: &GuestToolchain, module: &str) -> Result<PathBuf> {
 /// Compiles a module and returns its file. The next compilation of the module replaces it.
 fn compile(toolchain: &GuestToolchain, module: &str, features: &[&str]) -> Result<PathBuf> {
     let root = workspace::root();
-    // The modules may have another compiler than the workspace, so they need their own folder.
+    // The modules may have another compiler than the workspace, so they need their own directory.
     let target_dir = workspace::target_dir().join("guest");
     let package = format!("quorate-module-{module}");
     // The crates are also rlibs, for tests. Cargo would build both without link-time optimisation.

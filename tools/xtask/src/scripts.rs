@@ -8,11 +8,11 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use quorate_toolchain::{cache_dir, process};
 
-use crate::{python, workspace};
+use crate::{python, sources, workspace};
 
-const RUFF: &str = "0.14.14";
+const RUFF_VERSION: &str = "0.14.14";
 
-/// These files have no linter, and neither have those below a directory `releases` or `golden`.
+/// These files are not linted.
 const EXCEPTIONS: [&str; 9] = [
     // Biome cannot parse AssemblyScript.
     "modules/examples/counter-assemblyscript/counter.ts",
@@ -31,59 +31,61 @@ pub(crate) fn lint() -> Result<()> {
     let root = workspace::root();
     let mut shellcheck = Command::new("shellcheck");
     shellcheck.arg("--external-sources").current_dir(&root);
-    let mut ruff = Command::new(python::with_package("ruff", RUFF)?);
+    let mut ruff = Command::new(python::with_package("ruff", RUFF_VERSION)?);
     ruff.args(["-m", "ruff", "check", "--no-cache", "--quiet"]).current_dir(&root);
-    let (program, mut biomes) = (install_biome()?, BTreeMap::new());
+    let biome_program = install_biome()?;
     let biome = |directory: &Path, verb: &str| {
-        let mut biome = Command::new(&program);
+        let mut biome = Command::new(&biome_program);
         biome.args([verb, "--error-on-warnings", "--diagnostic-level=warn"]).current_dir(directory);
         biome
     };
-    for file in files()? {
+    // Biome runs once in each directory with a `biome.json`, and once in the root for all other files.
+    let mut biome_runs: BTreeMap<PathBuf, Command> = BTreeMap::new();
+
+    for name in sources::list()? {
+        if EXCEPTIONS.contains(&name.as_str()) {
+            continue;
+        }
+        let file = root.join(name);
         match file.extension().and_then(|extension| extension.to_str()) {
-            Some("py") => _ = ruff.arg(&file),
+            Some("py") => {
+                ruff.arg(&file);
+            }
             Some("js" | "mjs" | "cjs" | "ts" | "mts") => {
-                // A configuration chooses its files and their format. Other files get the default rules.
-                let mut directories = file.ancestors().take_while(|it| *it != root);
-                let configured = directories.find(|it| it.join("biome.json").exists());
-                match configured.map(Path::to_owned) {
-                    Some(it) => _ = biomes.insert(it.clone(), biome(&it, "check")),
-                    None => {
-                        _ = biomes
-                            .entry(root.clone())
-                            .or_insert_with(|| biome(&root, "lint"))
-                            .arg(&file)
-                    }
+                if let Some(directory) = biome_directory(&file, &root) {
+                    // The configuration chooses the files and their format.
+                    biome_runs.insert(directory.to_owned(), biome(directory, "check"));
+                } else {
+                    let with_default_rules =
+                        biome_runs.entry(root.clone()).or_insert_with(|| biome(&root, "lint"));
+                    with_default_rules.arg(&file);
                 }
             }
-            Some("sh") => _ = shellcheck.arg(&file),
-            None if is_shell_script(&file) => _ = shellcheck.arg(&file),
+            Some("sh") => {
+                shellcheck.arg(&file);
+            }
+            None if is_shell_script(&file) => {
+                shellcheck.arg(&file);
+            }
             _ => {}
         }
     }
-    let linters = [shellcheck, ruff].into_iter().chain(biomes.into_values());
-    let failed = linters.filter_map(|mut linter| process::run(&mut linter).err()).count();
-    ensure!(failed == 0, "the linters have found problems in scripts");
+
+    // Run all linters even if one fails, so that one run shows all problems.
+    let mut all_passed = true;
+    for mut linter in [shellcheck, ruff].into_iter().chain(biome_runs.into_values()) {
+        if process::run(&mut linter).is_err() {
+            all_passed = false;
+        }
+    }
+    ensure!(all_passed, "the linters have found problems in scripts");
     Ok(())
 }
 
-/// Lists the files that git does not ignore, without the exceptions.
-fn files() -> Result<Vec<PathBuf>> {
-    // For an empty repository, all files are "others". So this also works in a copy without a history.
-    let (root, empty) = (workspace::root(), workspace::target_dir().join("empty.git"));
-    let git = || {
-        let mut git = Command::new("git");
-        git.env("GIT_DIR", &empty).env_remove("GIT_INDEX_FILE").current_dir(&root);
-        git
-    };
-    fs::create_dir_all(&empty)?;
-    process::read(git().args(["init", "--bare"]))?;
-    let list = ["--work-tree=.", "ls-files", "-z", "--others", "--exclude-standard"];
-    let names = process::read(git().args(list).arg("--exclude=node_modules"))?;
-    let is_frozen = |name: &str| name.split('/').any(|part| ["releases", "golden"].contains(&part));
-    let names =
-        names.split_terminator('\0').filter(|it| !is_frozen(it) && !EXCEPTIONS.contains(it));
-    Ok(names.map(|name| root.join(name)).collect())
+/// Returns the nearest directory above `file` that has a `biome.json`. The root does not count.
+fn biome_directory<'a>(file: &'a Path, root: &Path) -> Option<&'a Path> {
+    let mut directories = file.ancestors().take_while(|directory| *directory != root);
+    directories.find(|directory| directory.join("biome.json").exists())
 }
 
 fn is_shell_script(file: &Path) -> bool {
@@ -91,7 +93,7 @@ fn is_shell_script(file: &Path) -> bool {
     text.lines().next().is_some_and(|line| line.starts_with("#!") && line.contains("sh"))
 }
 
-/// Installs the version of `guest-js/package.json` in the user's cache directory. Returns the program.
+/// Installs the version of Biome that `guest-js/package.json` names, in the user's cache directory. Returns the program's path.
 fn install_biome() -> Result<PathBuf> {
     let manifest = fs::read(workspace::root().join("guest-js/package.json"))?;
     let manifest: serde_json::Value = serde_json::from_slice(&manifest)?;

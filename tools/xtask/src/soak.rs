@@ -1,7 +1,8 @@
 //! `cargo xtask soak`: runs the tests that take too long for `cargo xtask test`.
 //!
-//! These tests have the attribute `#[ignore = "soak"]`. Each one runs in a process of its own. Its
-//! `QUORATE_SEED` is first the seed of the run, and then a random one.
+//! These tests have the attribute `#[ignore = "soak"]`. Several threads take them from one queue, and run each
+//! in a process of its own. With `--all` or `--ci`, each test runs once. Otherwise the tests repeat until the time is up.
+//! A test's `QUORATE_SEED` is the seed of the whole run at first, and a random one for each repetition.
 
 mod lists;
 
@@ -24,6 +25,8 @@ const CI_SEED: u32 = 2000;
 const CI_SIMULATIONS: u32 = 20;
 /// Nodes compile modules with this priority. Tests with a higher one would starve the compilers for which they wait.
 const NICENESS: u8 = 10;
+/// The simulation runs with the lowest priority: see [`lists::SIMULATION`].
+const SIMULATION_NICENESS: u8 = 19;
 /// `cargo xtask test` builds neither the examples nor the benchmarks.
 const TARGETS: [&str; 4] = ["--tests", "--examples", "--bin", "quorate-bench"];
 
@@ -70,7 +73,7 @@ struct SoakTest {
 /// The tests that have not started yet.
 struct TestQueue {
     waiting: VecDeque<SoakTest>,
-    /// The groups of the running tests.
+    /// The groups of the running tests, as positions in [`lists::GROUPS`]. Only one test of a group runs at a time.
     busy_groups: BTreeSet<usize>,
     /// Until this time, each test that starts is queued again with a new seed.
     repeat_until: Option<Instant>,
@@ -79,9 +82,9 @@ struct TestQueue {
 
 enum TestOutcome {
     Passed,
-    /// Has the reason.
+    /// With the reason.
     Skipped(String),
-    /// Has the output of the test.
+    /// With the output of the test.
     Failed(String),
 }
 
@@ -106,8 +109,9 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     let mut random = fastrand::Rng::with_seed(seed.into());
     let mut repeat_until = None;
     if arguments.all || arguments.ci {
+        // Start the longest tests first.
         tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
-        // A test that runs alone would make all others wait for the longest one.
+        // Tests that run alone go last. Any earlier, all others would have to wait until the longest test has ended.
         tests.sort_by_key(|test| lists::position(lists::ALONE, &test.name).is_some());
     } else {
         random.shuffle(&mut tests);
@@ -132,7 +136,7 @@ fn find_tests(seed: u32) -> Result<Vec<SoakTest>> {
     Ok(tests)
 }
 
-/// Fails if an entry of a list stands for no test. Otherwise a renamed test would leave CI unnoticed.
+/// Fails if an entry of a list matches no test. Otherwise a renamed test would silently drop out of CI.
 fn check_lists(tests: &[SoakTest]) -> Result<()> {
     let all_lists = [lists::CI, lists::LONGEST, lists::ALONE];
     let all_lists = all_lists.into_iter().chain(lists::GROUPS.iter().copied());
@@ -150,6 +154,7 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
     let default_jobs = 2 * available_parallelism().map_or(1, usize::from);
     let queue = Mutex::new(queue);
     let summary = Mutex::new(SoakSummary::default());
+    // A test that must run alone takes the write lock, and all others take a read lock.
     let machine = RwLock::new(());
     let work = || {
         let mut next = queue.lock().expect("no thread panics").next(None);
@@ -178,8 +183,9 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
 }
 
 impl TestQueue {
-    /// Returns the first test whose group is free. If only tests of busy groups are left, the threads of these
-    /// groups will run them.
+    /// Frees the group of the test that has `ended`, and returns the first waiting test whose group is free.
+    ///
+    /// `None` ends the calling thread. If only tests of busy groups are left, the threads that run these groups will take them.
     fn next(&mut self, ended: Option<&SoakTest>) -> Option<SoakTest> {
         if let Some(group) = ended.and_then(|test| lists::group(&test.name)) {
             self.busy_groups.remove(&group);
@@ -192,7 +198,9 @@ impl TestQueue {
         };
         let position = self.waiting.iter().position(can_start)?;
         let test = self.waiting.remove(position)?;
-        self.busy_groups.extend(lists::group(&test.name));
+        if let Some(group) = lists::group(&test.name) {
+            self.busy_groups.insert(group);
+        }
         if self.repeat_until.is_some() {
             self.waiting.push_back(SoakTest { seed: self.random.u32(..), ..test.clone() });
         }
@@ -202,7 +210,8 @@ impl TestQueue {
 
 impl SoakTest {
     fn run(&self, is_ci: bool) -> TestOutcome {
-        let niceness = if self.name.starts_with(lists::SIMULATION) { 19 } else { NICENESS };
+        let niceness =
+            if self.name.starts_with(lists::SIMULATION) { SIMULATION_NICENESS } else { NICENESS };
         let mut command = self.executable.command_with_nice(niceness);
         command.args(["--ignored", "--exact", &self.name]);
         command.env("QUORATE_SEED", self.seed.to_string());

@@ -21,7 +21,11 @@ pub(crate) fn run() -> Result<()> {
     check::without_compiling()?;
     let mut executables = executables::build(&["--tests"])?;
     // The largest ones take the longest, so they must not start last.
-    executables.sort_by_key(|it| Reverse(fs::metadata(&it.path).map_or(0, |file| file.len())));
+    executables.sort_by_key(|executable| {
+        let size = fs::metadata(&executable.path).map_or(0, |file| file.len());
+        Reverse(size)
+    });
+
     let mut doctests = executables::cargo_with_clippy("test");
     doctests.args(["--doc", "--no-fail-fast"]);
     let mut suites = vec![("doctests".to_owned(), doctests)];
@@ -45,7 +49,9 @@ pub(crate) fn run() -> Result<()> {
         }
     });
     let mut failed = failed.into_inner()?;
-    failed.extend(modules::check_sources().err().map(|error| format!("{error:#}")));
+    if let Err(error) = modules::check_sources() {
+        failed.push(format!("{error:#}"));
+    }
     ensure!(failed.is_empty(), "{}", failed.join("\n"));
     Ok(())
 }
@@ -57,6 +63,7 @@ fn run_suite(name: &str, mut command: Command) -> Result<()> {
         let threads = 2 * available_parallelism().map_or(1, usize::from);
         command.env(TEST_THREADS, threads.to_string());
     }
+
     let logs = workspace::target_dir().join("test-logs");
     let path = logs.join(name);
     let log = fs::create_dir_all(&logs).and_then(|()| File::create(&path));
@@ -64,15 +71,17 @@ fn run_suite(name: &str, mut command: Command) -> Result<()> {
     println!("running {name}");
     command.stdout(log.try_clone()?).stderr(log);
     let status = command.status().with_context(|| format!("run {command:?}"))?;
+
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "--- {name}")?;
     let output = fs::read(&path)?;
     stdout.write_all(&output)?;
     ensure!(status.success(), "{name} failed ({status}): see {}", path.display());
+
     // Only long tests may be skipped. The output of another test can come first in the line.
     let output = String::from_utf8_lossy(&output);
-    let skips: Vec<_> =
-        output.lines().filter_map(|it| Some(it.split_once("SKIPPED: ")?.1)).collect();
+    let skip_lines = output.lines().filter_map(|line| line.split_once("SKIPPED: "));
+    let skips: Vec<_> = skip_lines.map(|(_, reason)| reason).collect();
     ensure!(skips.is_empty(), "{name} skipped {} tests:\n  {}", skips.len(), skips.join("\n  "));
     Ok(())
 }

@@ -12,8 +12,8 @@ pub(crate) fn root() -> PathBuf {
 }
 
 pub(crate) fn target_dir() -> PathBuf {
-    let folder = env::var_os("CARGO_TARGET_DIR").filter(|folder| !folder.is_empty());
-    root().join(folder.unwrap_or_else(|| "target".into()))
+    let directory = env::var_os("CARGO_TARGET_DIR").filter(|directory| !directory.is_empty());
+    root().join(directory.unwrap_or_else(|| "target".into()))
 }
 
 /// Returns the path of the program `quorate`, which exists once the workspace was built.
@@ -24,11 +24,11 @@ pub(crate) fn quorate() -> PathBuf {
 /// Creates a command that runs cargo in the root of the workspace.
 pub(crate) fn cargo() -> Command {
     let mut cargo = process::cargo(&root());
-    // `cargo run` sets these for this program. The build script of ring watches them, so cargo would compile
+    // `cargo run` sets these variables for this program. The build script of ring watches them, so cargo would compile
     // half of the workspace again whenever it runs without xtask.
-    let is_of_xtask =
+    let describes_xtask =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_of_xtask)) {
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_xtask)) {
         cargo.env_remove(name);
     }
     cargo

@@ -1,4 +1,4 @@
-//! etcd, through the crate `etcd-client`. A session is a lease.
+//! Load on etcd, through the crate `etcd-client`. A lease stands in for a session.
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{
@@ -65,7 +65,8 @@ impl Bank for Etcd {
         Ok(Account::parse(&self.kv.get(name, None).await?)?.balance)
     }
 
-    /// A transaction that fails returns both accounts, so a retry needs no other read.
+    /// Reads both accounts, and writes them if their revisions are unchanged. Otherwise the transaction returns
+    /// the new values, so a retry needs no further read.
     async fn transfer(&mut self, from: &str, to: &str, amount: i64) -> Result<Outcome> {
         let read_both = || [TxnOp::get(from, None), TxnOp::get(to, None)];
         let mut response = self.kv.txn(Txn::new().and_then(read_both())).await?;
@@ -75,7 +76,8 @@ impl Bank for Etcd {
             let [TxnOpResponse::Get(sender), TxnOpResponse::Get(receiver)] = &results[..] else {
                 bail!("a transaction has not returned both accounts");
             };
-            let (sender, receiver) = (Account::parse(sender)?, Account::parse(receiver)?);
+            let sender = Account::parse(sender)?;
+            let receiver = Account::parse(receiver)?;
             if sender.balance < amount {
                 return Ok(Outcome { is_refused: true, retries });
             }

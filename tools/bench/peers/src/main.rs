@@ -1,5 +1,7 @@
-//! The load program for etcd, ZooKeeper and NATS. `../../src/load_program.rs` describes its arguments
-//! and reports.
+//! The load program with which `quorate-bench compare` calls etcd, ZooKeeper and NATS.
+//!
+//! It is a package of its own, so that their client libraries stay out of the workspace. It shares the source of the
+//! loops with the benchmark. `../../src/load_program.rs` describes its arguments and reports.
 
 mod etcd;
 #[path = "../../src/loops.rs"]
@@ -49,7 +51,8 @@ async fn main() -> Result<()> {
         (System::Nats, _) => loops::start::<nats::Nats>,
     };
     let loops = start(Job { address, work, in_flight, size });
-    // The loops run on other threads, so this one may block.
+
+    // Answer each line of input with the calls since the last one. The loops run on other threads, so this one may block.
     for line in io::stdin().lines() {
         line?;
         if loops.has_ended() {

@@ -1,5 +1,7 @@
-//! NATS JetStream, through the crate `async-nats`. A key is a subject, and its value is the last
-//! message. There are no sessions, so a client only connects.
+//! Load on NATS JetStream, through the crate `async-nats`.
+//!
+//! A key is a subject of one stream, and its value is the last message of that subject. NATS has no sessions, so creating
+//! one only connects.
 
 use anyhow::Result;
 use async_nats::jetstream::stream::{Config, Stream};
@@ -26,6 +28,7 @@ impl Caller for Nats {
         Some(self.clone())
     }
 
+    /// Creates the stream.
     async fn prepare(address: &str, _keys: u64) -> Result<()> {
         let config = Config {
             name: STREAM.to_owned(),

@@ -1,4 +1,4 @@
-//! ZooKeeper, through the crate `zookeeper-client`.
+//! Load on ZooKeeper, through the crate `zookeeper-client`. Each key and each account is a znode below the root.
 
 use std::time::Duration;
 
@@ -16,8 +16,14 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub(crate) struct ZooKeeper(Client);
 
+struct Account {
+    balance: i64,
+    /// The version of the znode, which each write increments.
+    version: i32,
+}
+
 impl ZooKeeper {
-    /// Creates a node, unless it exists.
+    /// Creates a znode, unless it exists.
     async fn create(&self, name: String, data: &str) -> Result<()> {
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
         match self.0.create(&path(&name), data.as_bytes(), &options).await {
@@ -26,15 +32,14 @@ impl ZooKeeper {
         }
     }
 
-    /// Returns the balance and the version of an account.
-    async fn account(&self, name: &str) -> Result<(i64, i32)> {
+    async fn account(&self, name: &str) -> Result<Account> {
         let (data, stat) = self.0.get_data(&path(name)).await?;
-        Ok((String::from_utf8(data)?.parse()?, stat.version))
+        Ok(Account { balance: String::from_utf8(data)?.parse()?, version: stat.version })
     }
 }
 
 impl Caller for ZooKeeper {
-    /// The session is not closed at the end, as those of the other systems are not.
+    /// The session is detached: like those of the other systems, it is not closed at the end.
     async fn connect(address: &str) -> Result<Self> {
         let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_detached();
         Ok(Self(connector.connect(address).await?))
@@ -69,23 +74,22 @@ impl Bank for ZooKeeper {
     }
 
     async fn balance(&mut self, name: &str) -> Result<i64> {
-        Ok(self.account(name).await?.0)
+        Ok(self.account(name).await?.balance)
     }
 
-    /// The reads need no sync, because the transaction fails if they were old.
+    /// Reads both accounts, and writes them if their versions are unchanged. The reads need no sync, because
+    /// the transaction fails if they were stale.
     async fn transfer(&mut self, from: &str, to: &str, amount: i64) -> Result<Outcome> {
         let mut retries = 0;
         loop {
             let (sender, receiver) = try_join!(self.account(from), self.account(to))?;
-            if sender.0 < amount {
+            if sender.balance < amount {
                 return Ok(Outcome { is_refused: true, retries });
             }
             let mut writer = self.0.new_multi_writer();
-            for (name, (balance, version), change) in
-                [(from, sender, -amount), (to, receiver, amount)]
-            {
-                let balance = (balance + change).to_string();
-                writer.add_set_data(&path(name), balance.as_bytes(), Some(version))?;
+            for (name, account, change) in [(from, sender, -amount), (to, receiver, amount)] {
+                let balance = (account.balance + change).to_string();
+                writer.add_set_data(&path(name), balance.as_bytes(), Some(account.version))?;
             }
             match writer.commit().await {
                 Ok(_) => return Ok(Outcome { is_refused: false, retries }),

@@ -52,7 +52,8 @@ pub(crate) fn run(Arguments { json, svg }: &Arguments) -> Result<()> {
 }
 
 pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
-    let (mut body, mut height) = (String::new(), 0);
+    let mut body = String::new();
+    let mut height = 0;
     for line in PANELS.chunks(2) {
         let top = height;
         for (column, figure) in line.iter().enumerate() {
@@ -60,7 +61,8 @@ pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
         }
     }
     ensure!(!body.is_empty(), "the results have nothing that the chart shows");
-    let (width, height) = (2 * PANEL_WIDTH, height - LINE_HEIGHT / 2);
+    let width = 2 * PANEL_WIDTH;
+    let height = height - LINE_HEIGHT / 2;
     let svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
          viewBox=\"0 0 {width} {height}\" font-family=\"system-ui, sans-serif\" font-size=\"13\" \
@@ -83,7 +85,8 @@ fn panel(
         return Ok(top);
     };
     let hint = if figure.is_time() { " (less is better)" } else { "" };
-    let (title, mut y) = (figure.title(), top + 16);
+    let title = figure.title();
+    let mut y = top + 16;
     writeln!(
         out,
         r#"<text x="{left}" y="{y}"><tspan font-weight="700">{title}</tspan>{hint}</text>"#
@@ -91,8 +94,11 @@ fn panel(
     y += 2;
     for ((_, name, colour, opacity), value) in bars {
         y += LINE_HEIGHT;
-        let (x, width) = (left + NAME_WIDTH, (value / largest * LONGEST_BAR).max(1.0));
-        let (bar_top, name_end, label_start) = (y - 11, x - 8, x as f64 + width + 6.0);
+        let x = left + NAME_WIDTH;
+        let width = (value / largest * LONGEST_BAR).max(1.0);
+        let bar_top = y - 11;
+        let name_end = x - 8;
+        let label_start = x as f64 + width + 6.0;
         let label = if figure.is_time() { format!("{value:.2} ms") } else { rate(value) };
         writeln!(
             out,

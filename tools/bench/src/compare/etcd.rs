@@ -1,4 +1,4 @@
-//! The servers of etcd.
+//! Configures and starts the three etcd servers of a comparison, with default settings.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,16 +13,18 @@ pub(crate) struct Etcd;
 impl System for Etcd {
     const INSTALL: &str = "apt install etcd-server";
 
-    fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
+    fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
         let url = |address: &str| format!("http://{address}");
-        let names = servers.iter().enumerate();
-        let cluster: Vec<String> =
-            names.map(|(n, server)| format!("server-{n}={}", url(&server.advertised))).collect();
-        let (client, peer) = (url(&servers[n].client), url(&servers[n].peer));
+        let mut cluster = Vec::new();
+        for (number, server) in servers.iter().enumerate() {
+            cluster.push(format!("server-{number}={}", url(&server.advertised)));
+        }
+        let client = url(&servers[n].client);
+        let peer = url(&servers[n].peer);
         let mut command = Command::new("etcd");
         command
             .args(["--name", &format!("server-{n}"), "--data-dir"])
-            .arg(folder.join("data"))
+            .arg(directory.join("data"))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer])
             .args(["--initial-advertise-peer-urls", &url(&servers[n].advertised)])
@@ -35,6 +37,7 @@ impl System for Etcd {
         Ok(metrics.contains("\netcd_server_is_leader 1"))
     }
 
+    /// etcd needs nothing created. This only checks that all servers are healthy.
     async fn prepare(servers: &[Addresses], _: &str, _: &Driver, _: u64) -> Result<()> {
         for server in servers {
             let health = ask(&server.client, "GET /health HTTP/1.0\r\n\r\n").await?;

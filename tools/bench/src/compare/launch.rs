@@ -1,4 +1,7 @@
-//! Builds what a comparison needs, and starts this program again in the surroundings for it.
+//! Prepares a comparison, and then replaces this process with itself in the environment that the comparison needs.
+//!
+//! Restate must run in a network namespace without the internet, and `--delayed` runs everything under strace.
+//! Builds cannot run there. So they happen first, and the new process gets their files as arguments, with `--launched`.
 
 use std::convert::Infallible;
 use std::env;
@@ -8,10 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use quorate_tests::{Profile, quorate_binary};
 
 use super::{Arguments, Part, SystemName, delays, ledger, restate};
-use crate::clients;
+use crate::{clients, cluster};
 
 /// Runs a command in a network that has only loopback. Needs no root.
 const OWN_NETWORK: [&str; 7] =
@@ -19,8 +21,10 @@ const OWN_NETWORK: [&str; 7] =
 
 /// Replaces this process. Returns only if that fails.
 pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infallible> {
+    // The command line: the wrappers first, and then this program with its own arguments.
     let mut line: Vec<OsString> = Vec::new();
     if arguments.systems.contains(&SystemName::Restate) {
+        // Fail early if Restate is not installed.
         restate::server()?;
         // Restate asks the internet for its newest version, even without telemetry.
         line.extend(OWN_NETWORK.map(Into::into));
@@ -33,7 +37,7 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     line.push("--launched".into());
 
     // Builds may need the network, and must not be slowed down.
-    let quorate = binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.into()))?;
+    let quorate = cluster::program(binary)?;
     if binary.is_none() {
         line.extend(["--binary".into(), quorate.clone().into()]);
     }
@@ -49,6 +53,7 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     for language in arguments.systems.iter().filter_map(|system| system.language()) {
         clients::install(language)?;
     }
+
     let error = Command::new(&line[0]).args(&line[1..]).exec();
     Err(error).with_context(|| format!("run {}", line[0].display()))
 }

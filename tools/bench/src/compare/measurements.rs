@@ -1,4 +1,4 @@
-//! The measurements of one running system.
+//! Runs the parts of a comparison against one running system, and collects a row of results for each load.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::loops::{Job, Work};
 /// Requests in flight while the keys are set, and while a just-in-time compiler warms up.
 const SETUP_IN_FLIGHT: usize = 64;
 
-/// Each method measures a part only if the arguments ask for it.
+/// A system under test. The method for a part measures nothing unless `--parts` asks for it.
 pub(super) struct Measurements<'a, G> {
     pub(super) servers: G,
     driver: Driver,
@@ -44,29 +44,39 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Job { address: self.address.clone(), work, in_flight, size: self.arguments.keys }
     }
 
-    /// Measures the memory at rest, writes and reads.
-    pub(super) async fn keys(&mut self) -> Result<()> {
-        let resident = self.servers.usages()?.into_iter().map(|usage| usage.resident_bytes >> 20);
-        let resident = resident.max().context("there are no servers")?;
-        self.rows.push(Row::new(Table::Idle, vec![("memory-mib", resident as f64)]));
+    /// Measures the memory of the idle servers, and then writes and reads.
+    pub(super) async fn writes_and_reads(&mut self) -> Result<()> {
+        let resident_mib =
+            self.servers.usages()?.into_iter().map(|usage| usage.resident_bytes >> 20);
+        let largest_mib = resident_mib.max().context("there are no servers")?;
+        self.rows.push(Row::new(Table::Idle, vec![("memory-mib", largest_mib as f64)]));
 
-        let Arguments { writes, reads, seconds, .. } = self.arguments;
-        // Reads need all keys.
+        // Reads need all keys to exist.
         self.driver.run(self.job(Work::Fill, SETUP_IN_FLIGHT)).await?;
-        for (part, table, loads, work, jit_time) in [
-            (Part::Writes, Table::Writes, writes, Work::Writes, G::JIT_TIME),
-            (Part::Reads, Table::Reads, reads, Work::Reads, G::JIT_TIME / 2),
-        ] {
-            if !self.wants(part) {
-                continue;
-            }
-            if !jit_time.is_zero() {
-                self.measure(self.job(work, SETUP_IN_FLIGHT), jit_time).await?;
-            }
-            for &in_flight in loads {
-                let values = self.measure(self.job(work, in_flight), *seconds).await?;
-                self.rows.push(Row { table, load: vec![("in-flight", in_flight)], values });
-            }
+        let Arguments { writes, reads, .. } = self.arguments;
+        if self.wants(Part::Writes) {
+            self.measure_loads(Table::Writes, Work::Writes, writes, G::JIT_TIME).await?;
+        }
+        if self.wants(Part::Reads) {
+            self.measure_loads(Table::Reads, Work::Reads, reads, G::JIT_TIME / 2).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a row for each number of calls in flight. First, a just-in-time compiler gets `jit_time` of uncounted load.
+    async fn measure_loads(
+        &mut self,
+        table: Table,
+        work: Work,
+        loads: &[usize],
+        jit_time: Duration,
+    ) -> Result<()> {
+        if !jit_time.is_zero() {
+            self.measure(self.job(work, SETUP_IN_FLIGHT), jit_time).await?;
+        }
+        for &in_flight in loads {
+            let values = self.measure(self.job(work, in_flight), self.arguments.seconds).await?;
+            self.rows.push(Row { table, load: vec![("in-flight", in_flight)], values });
         }
         Ok(())
     }
@@ -75,16 +85,18 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         if !self.wants(Part::Transfers) {
             return Ok(());
         }
+        // Uncounted load for a just-in-time compiler, with four accounts for each transfer in flight.
         if !G::JIT_TIME.is_zero() {
             let job = self.job(Work::Transfers, SETUP_IN_FLIGHT);
             self.measure(Job { size: 4 * SETUP_IN_FLIGHT as u64, ..job }, G::JIT_TIME / 2).await?;
         }
         let Arguments { accounts, transfers, seconds, .. } = self.arguments;
         for &accounts in accounts {
-            // More transfers than pairs of accounts must collide. A system that repeats them may be
-            // faster with fewer.
-            let fewer = Some(accounts / 2).filter(|pairs| pairs < transfers);
-            for in_flight in fewer.into_iter().chain([*transfers]) {
+            // With more transfers in flight than pairs of accounts, some must collide. A system that retries
+            // them may be faster with fewer, so measure that too.
+            let pairs = accounts / 2;
+            let loads = if pairs < *transfers { vec![pairs, *transfers] } else { vec![*transfers] };
+            for in_flight in loads {
                 let job = Job { size: accounts as u64, ..self.job(Work::Transfers, in_flight) };
                 let values = self.measure(job, *seconds).await?;
                 let load = vec![("accounts", accounts), ("in-flight", in_flight)];
@@ -94,6 +106,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Ok(())
     }
 
+    /// Measures how fast the leader creates sessions.
     pub(super) async fn sessions(&mut self) -> Result<()> {
         if self.wants(Part::Sessions) {
             let address = self.servers.leader_address().await?;
@@ -122,13 +135,14 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Ok(self.rows)
     }
 
+    /// Warms a load up, measures it for at least `length`, and returns the columns of its row.
     async fn measure(&self, job: Job, length: Duration) -> Result<Values> {
         let work = job.work;
         let (mut load, warm_up) = self.driver.warm_up(job).await?;
         let started = Instant::now();
         // If responses take seconds, they come in waves. The measurement must span several of them.
-        let [median, ..] = Latencies(warm_up.latencies).quantiles();
-        let length = length.max(4 * Duration::from_micros(median.into()));
+        let [median_us, ..] = Latencies(warm_up.latencies).quantiles();
+        let length = length.max(4 * Duration::from_micros(median_us.into()));
         let (tally, cost) = load.measure(length, || self.servers.usages()).await?;
         let seconds = started.elapsed().as_secs_f64();
         load.finish().await?;
@@ -139,13 +153,13 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         ensure!(count > 0.0, "no request was answered during a measurement; raise --seconds");
         let [median, p99, _] = latencies.quantiles().map(|us| f64::from(us) / 1e3);
         let rate = count / seconds;
-        let for_each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / cost.seconds / rate;
+        let micros_per_call = |cpu: Duration| cpu.as_secs_f64() * 1e6 / cost.seconds / rate;
         let mut values = vec![
             ("ops-per-second", rate),
             ("p50-ms", median),
             ("p99-ms", p99),
-            ("server-cpu-us", for_each(cost.server_cpu)),
-            ("load-cpu-us", for_each(cost.load_cpu)),
+            ("server-cpu-us", micros_per_call(cost.server_cpu)),
+            ("load-cpu-us", micros_per_call(cost.load_cpu)),
             ("memory-mib", (cost.resident_max >> 20) as f64),
             ("threads", cost.threads_max as f64),
         ];

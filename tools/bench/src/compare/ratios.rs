@@ -1,4 +1,6 @@
-//! The summary of a comparison. Ratios carry over to other machines better than the values do.
+//! Prints the summary of a comparison: ratios between the systems.
+//!
+//! Ratios carry over to other machines better than absolute values do.
 
 use super::SystemName::{
     self, Etcd, EtcdNode, EtcdPython, Http, Nats, Python, Quorate, Restate, TypeScript, ZooKeeper,
@@ -11,7 +13,9 @@ const OTHER_CLIENTS: [SystemName; 3] = [TypeScript, Python, Http];
 /// The load at which the costs are shown.
 const BUSY: Filter = ("in-flight", 256);
 
-/// A main result: the median time of a single request, or else a rate.
+/// One of the main results, such as the rate of writes with 256 in flight.
+///
+/// With one request in flight, the figure is the median latency. Otherwise it is the rate.
 #[derive(Clone, Copy)]
 pub(super) struct Figure {
     pub(super) table: Table,
@@ -19,19 +23,28 @@ pub(super) struct Figure {
 }
 
 impl Figure {
-    fn all(medians: &Medians) -> impl Iterator<Item = Self> {
-        [(Table::Writes, "in-flight"), (Table::Reads, "in-flight"), (Table::Transfers, "accounts")]
-            .into_iter()
-            .flat_map(|(table, column)| {
-                medians.loads(table, column).into_iter().map(move |load| Self { table, load })
-            })
+    /// Returns a figure for each load that was measured.
+    fn all(medians: &Medians) -> Vec<Self> {
+        let tables = [
+            (Table::Writes, "in-flight"),
+            (Table::Reads, "in-flight"),
+            (Table::Transfers, "accounts"),
+        ];
+        let mut figures = Vec::new();
+        for (table, load_column) in tables {
+            for load in medians.loads(table, load_column) {
+                figures.push(Self { table, load });
+            }
+        }
+        figures
     }
 
-    /// Returns true if less is better.
+    /// Returns true if the figure is a latency, for which less is better.
     pub(super) fn is_time(self) -> bool {
         self.load == ("in-flight", 1)
     }
 
+    /// Returns the value that a system has reached, if it was measured.
     pub(super) fn of(self, medians: &Medians, system: SystemName) -> Option<f64> {
         let column = if self.is_time() { "p50-ms" } else { "ops-per-second" };
         medians.get(self.table, self.load, system, column)
@@ -50,9 +63,9 @@ impl Figure {
     fn against(self, medians: &Medians, system: SystemName, others: &[SystemName]) -> Option<Line> {
         let values = others.iter().filter_map(|other| Some((*other, self.of(medians, *other)?)));
         let merit = |value: f64| if self.is_time() { -value } else { value };
-        let (best, value) = values.max_by(|a, b| merit(a.1).total_cmp(&merit(b.1)))?;
+        let (best, best_value) = values.max_by(|(_, a), (_, b)| merit(*a).total_cmp(&merit(*b)))?;
         let text = format!("{}: {} / {}", self.title(), name(system), name(best));
-        Some((text, self.of(medians, system)? / value))
+        Some((text, self.of(medians, system)? / best_value))
     }
 }
 
@@ -64,22 +77,32 @@ pub(super) fn with_commas(number: u64) -> String {
     }
 }
 
+/// A line of the summary: its label and its number.
 type Line = (String, f64);
 
 pub(super) fn print(medians: &Medians) {
-    for (heading, lines) in sections(medians).into_iter().filter(|(_, lines)| !lines.is_empty()) {
-        println!("\n{heading}");
-        lines.iter().for_each(|(text, value)| println!("  {text:<66} {:>8}", round(*value)));
+    for (heading, lines) in sections(medians) {
+        if !lines.is_empty() {
+            println!("\n{heading}");
+        }
+        for (text, value) in lines {
+            println!("  {text:<66} {:>8}", round(value));
+        }
     }
 }
 
+/// Returns the heading and the lines of each section of the summary.
 fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 7] {
     let against = |system, others: &[SystemName]| -> Vec<Line> {
-        Figure::all(medians).filter_map(|it| it.against(medians, system, others)).collect()
+        let figures = Figure::all(medians).into_iter();
+        figures.filter_map(|figure| figure.against(medians, system, others)).collect()
     };
     let baseline = |system: SystemName| against(system, system.baseline().as_slice());
     [
-        ("against the Rust client", OTHER_CLIENTS.map(|it| against(it, &[Quorate])).concat()),
+        (
+            "against the Rust client",
+            OTHER_CLIENTS.map(|client| against(client, &[Quorate])).concat(),
+        ),
         ("against the best peer", against(Quorate, &PEERS)),
         ("against etcd and ZooKeeper", [against(Quorate, &[Etcd]), coordination(medians)].concat()),
         (
@@ -94,31 +117,33 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 7] {
 
 /// Compares sessions with the leases of etcd, and the failover with that of ZooKeeper.
 fn coordination(medians: &Medians) -> Vec<Line> {
-    let line = |(title, table, column, peer)| {
+    let line = |title: &str, table: Table, column: &str, peer: SystemName| -> Option<Line> {
         let ratio = medians.only(table, Quorate, column)? / medians.only(table, peer, column)?;
         Some((format!("{title}: quorate / {}", name(peer)), ratio))
     };
-    let sessions = ("sessions or leases/s", Table::Sessions, "ops-per-second", Etcd);
-    let failover = ("time from kill -9 to the next write", Table::Failover, "ms", ZooKeeper);
-    [sessions, failover].into_iter().filter_map(line).collect()
+    let sessions = line("sessions or leases/s", Table::Sessions, "ops-per-second", Etcd);
+    let failover = line("time from kill -9 to the next write", Table::Failover, "ms", ZooKeeper);
+    [sessions, failover].into_iter().flatten().collect()
 }
 
+/// Lists the CPU time, memory and threads that writes need under the load [`BUSY`].
 fn costs(medians: &Medians) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (text, system, column, is_of_nodes) in [
-        ("µs of CPU for each, load with the Rust client", Quorate, "load-cpu-us", false),
-        ("µs of CPU for each, load with the TypeScript client", TypeScript, "load-cpu-us", false),
-        ("µs of CPU for each, load with the Python client", Python, "load-cpu-us", false),
-        ("µs of CPU for each, all nodes", Quorate, "server-cpu-us", true),
-        ("µs of CPU for each, all nodes, TypeScript", TypeScript, "server-cpu-us", true),
-        ("µs of CPU for each, all nodes, HTTP", Http, "server-cpu-us", true),
-        ("MiB of the largest node, HTTP", Http, "memory-mib", true),
-        ("threads of the largest node, HTTP", Http, "threads", true),
+    for (text, system, column) in [
+        ("µs of CPU for each, load with the Rust client", Quorate, "load-cpu-us"),
+        ("µs of CPU for each, load with the TypeScript client", TypeScript, "load-cpu-us"),
+        ("µs of CPU for each, load with the Python client", Python, "load-cpu-us"),
+        ("µs of CPU for each, all nodes", Quorate, "server-cpu-us"),
+        ("µs of CPU for each, all nodes, TypeScript", TypeScript, "server-cpu-us"),
+        ("µs of CPU for each, all nodes, HTTP", Http, "server-cpu-us"),
+        ("MiB of the largest node, HTTP", Http, "memory-mib"),
+        ("threads of the largest node, HTTP", Http, "threads"),
     ] {
         let get = |system| medians.get(Table::Writes, BUSY, system, column);
         let Some(value) = get(system) else { continue };
         lines.push((text.to_owned(), value));
-        // The baseline is driven by the same client library.
+        // The baseline is driven by the same client library, so only the costs of the nodes can differ.
+        let is_of_nodes = column != "load-cpu-us";
         if is_of_nodes && let Some(baseline) = system.baseline().and_then(get) {
             lines.push((format!("  against {baseline} of the baseline"), value / baseline));
         }

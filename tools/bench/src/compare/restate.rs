@@ -10,12 +10,12 @@ use anyhow::{Result, ensure};
 
 use super::servers::{Addresses, System};
 use crate::driver::Driver;
-use crate::http::{HttpConnection, Routes};
+use crate::http::{HttpConnection, Idempotency, Post, Routes};
 use crate::loops::{Caller as _, Job, Work};
 use crate::requests::{Request, VALUE};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/restate");
-/// So many keys reach every partition.
+/// This many keys are enough to reach every partition.
 const PROBE_KEYS: usize = 32;
 
 pub(super) struct Restate;
@@ -30,10 +30,12 @@ pub(super) fn server() -> Result<PathBuf> {
 }
 
 impl Routes for Restate {
-    fn encode(request: &Request) -> (String, String) {
+    fn encode(request: &Request) -> Post {
         match request {
-            Request::Set(key) => (format!("/kv/{key}/set"), format!("\"{VALUE}\"")),
-            Request::Get(key) => (format!("/kv/{key}/get"), String::new()),
+            Request::Set(key) => {
+                Post { path: format!("/kv/{key}/set"), body: format!("\"{VALUE}\"") }
+            }
+            Request::Get(key) => Post { path: format!("/kv/{key}/get"), body: String::new() },
         }
     }
 }
@@ -42,12 +44,13 @@ impl System for Restate {
     const INSTALL: &str = "install Node.js 22 or later, and run `npm ci` in tools/bench/restate";
     const JIT_TIME: Duration = Duration::from_secs(4);
 
-    fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
+    fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
         let Addresses { client, peer, advertised, other, .. } = &servers[n];
-        let all: Vec<_> = servers.iter().map(|it| format!("http://{}", it.advertised)).collect();
+        let all: Vec<_> =
+            servers.iter().map(|server| format!("http://{}", server.advertised)).collect();
         let config = format!(
             r#"node-name = "server-{n}"
-base-dir = '{folder}'
+base-dir = '{directory}'
 auto-provision = {is_first}
 default-replication = 2
 default-num-partitions = 3
@@ -62,12 +65,12 @@ ingress.bind-address = "{client}"
 admin.bind-address = "{other}"
 log-server.rocksdb-disable-wal-fsync = false
 "#,
-            folder = folder.display(),
+            directory = directory.display(),
             is_first = n == 0,
         );
-        fs::write(folder.join("restate.toml"), config)?;
+        fs::write(directory.join("restate.toml"), config)?;
         let mut command = Command::new(server()?);
-        command.arg("--no-logo").arg("--config-file").arg(folder.join("restate.toml"));
+        command.arg("--no-logo").arg("--config-file").arg(directory.join("restate.toml"));
         Ok(command)
     }
 
@@ -86,9 +89,12 @@ log-server.rocksdb-disable-wal-fsync = false
 
     async fn prepare(servers: &[Addresses], service: &str, driver: &Driver, _: u64) -> Result<()> {
         let mut admin = HttpConnection::<Self>::connect(&servers[0].other).await?;
-        admin.post("/deployments", &format!(r#"{{"uri":"http://{service}"}}"#), false).await?;
+        admin
+            .post("/deployments", &format!(r#"{{"uri":"http://{service}"}}"#), Idempotency::NoKey)
+            .await?;
         for server in servers {
-            let (address, size) = (server.client.clone(), PROBE_KEYS as u64);
+            let address = server.client.clone();
+            let size = PROBE_KEYS as u64;
             driver.run(Job { address, work: Work::Fill, in_flight: PROBE_KEYS, size }).await?;
         }
         Ok(())

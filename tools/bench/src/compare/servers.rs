@@ -1,4 +1,4 @@
-//! Three servers of another system, on this computer.
+//! Three servers of another system, on this machine.
 
 use std::fs::File;
 use std::io;
@@ -43,7 +43,7 @@ pub(crate) trait System {
 
     /// Writes the configuration of server `n`, and returns the command that starts it. The servers
     /// are called `server-0`, `server-1`, ...
-    fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command>;
+    fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command>;
 
     /// Returns the command of a process that the servers call at `address`, if they need one.
     fn service(_address: &str) -> Option<Command> {
@@ -110,20 +110,20 @@ pub(crate) struct Servers<S> {
     /// The servers, and then the service.
     processes: Vec<Child>,
     addresses: Vec<Addresses>,
-    folder: TempDir,
+    directory: TempDir,
     system: PhantomData<S>,
 }
 
 impl<S: System> Servers<S> {
     /// Starts three servers, and waits until they are ready.
     pub(crate) async fn start(driver: &Driver, keys: u64, is_delayed: bool) -> Result<Self> {
-        let folder = disk::temporary_folder()?;
+        let directory = disk::temporary_folder()?;
         let (addresses, service) = free_addresses(is_delayed)?;
-        let mut servers = Self { processes: Vec::new(), addresses, folder, system: PhantomData };
+        let mut servers = Self { processes: Vec::new(), addresses, directory, system: PhantomData };
         for n in 0..servers.addresses.len() {
-            let folder = servers.folder.path().join(format!("server-{n}"));
-            std::fs::create_dir(&folder)?;
-            servers.spawn(S::command(n, &servers.addresses, &folder)?)?;
+            let directory = servers.directory.path().join(format!("server-{n}"));
+            std::fs::create_dir(&directory)?;
+            servers.spawn(S::command(n, &servers.addresses, &directory)?)?;
         }
         if let Some(command) = S::service(&service) {
             servers.spawn(command)?;
@@ -157,7 +157,7 @@ impl<S: System> Servers<S> {
     }
 
     fn log(&self, process: usize) -> PathBuf {
-        self.folder.path().join(format!("{process}.log"))
+        self.directory.path().join(format!("{process}.log"))
     }
 
     /// Returns a process that has ended.

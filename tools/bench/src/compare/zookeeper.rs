@@ -1,4 +1,4 @@
-//! The servers of ZooKeeper.
+//! Configures and starts the three ZooKeeper servers of a comparison.
 
 use std::env;
 use std::fmt::Write as _;
@@ -17,28 +17,28 @@ impl System for ZooKeeper {
     const INSTALL: &str = "apt install zookeeper, or set CLASSPATH to its jars";
     const JIT_TIME: Duration = Duration::from_secs(6);
 
-    fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
+    fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         let mut config = format!(
             "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\ntickTime=2000\ninitLimit=10\n\
              syncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n",
-            folder.display(),
+            directory.display(),
             port(&servers[n].client),
         );
         for (id, server) in servers.iter().enumerate() {
-            // A server listens at the address that it finds for itself.
+            // A server listens on the address in its own line, so that one must not be a relay's.
             let address = if id == n { &server.peer } else { &server.advertised };
             writeln!(config, "server.{id}={address}:{}", port(&server.other))?;
         }
-        fs::write(folder.join("zoo.cfg"), config)?;
-        fs::write(folder.join("myid"), n.to_string())?;
+        fs::write(directory.join("zoo.cfg"), config)?;
+        fs::write(directory.join("myid"), n.to_string())?;
         let jars = env::var_os("CLASSPATH");
         let mut command = Command::new("java");
         command
             .env("CLASSPATH", jars.unwrap_or_else(|| "/usr/share/java/zookeeper.jar".into()))
-            // The limit of Debian's start script.
+            // The heap limit of Debian's start script.
             .args(["-Xmx1000m", "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
-            .arg(folder.join("zoo.cfg"));
+            .arg(directory.join("zoo.cfg"));
         Ok(command)
     }
 

@@ -1,4 +1,8 @@
-//! Visitors who all watch one query on one follower. Its answer has the size of a seat map, and the number of writes.
+//! `live --visitors`: measures how fast a change reaches many visitors who all watch the same live query.
+//!
+//! The visitors are connected to one follower of a secure cluster with the module till. A client increments a counter
+//! at the leader, at a fixed rate. The answer to the query is that counter, padded to the size of a seat map.
+//! A delay is the time from the response to a write until a visitor has an answer that includes this write.
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +21,13 @@ use super::{Arguments, OPENING_MAX};
 use crate::cluster;
 
 const ANSWER_BYTES: usize = 1024;
+
+/// A value of the counter, and the time at which a response or an answer has brought it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Seen {
+    value: usize,
+    at: Instant,
+}
 
 pub(super) async fn run(
     binary: Option<&Path>,
@@ -39,11 +50,14 @@ pub(super) async fn run(
         ..cluster::settings(binary)
     })
     .await?;
-    let (leader, node) = (cluster.wait_for_leader().await?, cluster.follower().await?);
+    let leader = cluster.wait_for_leader().await?;
+    let follower = cluster.follower().await?;
     let token = fs::read_to_string(cluster.keys().join("billing/token"))?;
-    let client = format!("Authorization: Bearer {}\r\n", token.trim());
-    let (cluster, address) = (&cluster, cluster.http_address(node));
+    let authorization = format!("Authorization: Bearer {}\r\n", token.trim());
+    let address = cluster.http_address(follower);
+    let cluster = &cluster;
 
+    // Open a stream for each visitor, and take its first answer.
     let open = async |_| {
         let mut events =
             Events::open(TcpStream::connect(address).await?, "/v1/live/l", "", "").await?;
@@ -53,29 +67,39 @@ pub(super) async fn run(
     };
     let opening = futures::stream::iter((0..visitors).map(&open));
     let streams: Vec<_> = opening.buffer_unordered(OPENING_MAX).try_collect().await?;
-    let readers: Vec<_> = streams.into_iter().map(|it| tokio::spawn(read(it, total))).collect();
-    let (before, began) = (cluster.usage(node)?, Instant::now());
+    let readers: Vec<_> =
+        streams.into_iter().map(|events| tokio::spawn(read(events, total))).collect();
+
+    // Send each write at its time, without waiting for earlier responses.
+    let before = cluster.usage(follower)?;
+    let began = Instant::now();
     let write = async |number: usize| {
         sleep_until(began + Duration::from_secs_f64(number as f64 / arguments.writes as f64)).await;
-        let (status, body) = cluster.post(leader, "/v1/call/c", &client, "").await?;
+        let (status, body) = cluster.post(leader, "/v1/call/c", &authorization, "").await?;
         ensure!(status == 200, "a write has failed: {body}");
-        Ok((body.trim().parse::<usize>()?, Instant::now()))
+        Ok(Seen { value: body.trim().parse::<usize>()?, at: Instant::now() })
     };
     let mut responses = try_join_all((0..total).map(&write)).await?;
+    // Sorted, `responses[n]` belongs to the write that has set the counter to n + 1.
     responses.sort_unstable();
     let seconds = began.elapsed().as_secs_f64();
-    let busy = (cluster.usage(node)?.cpu - before.cpu).as_secs_f64();
+    let busy = (cluster.usage(follower)?.cpu - before.cpu).as_secs_f64();
 
-    let (mut delays_us, mut events) = (Vec::with_capacity(visitors * total), 0);
+    let mut delays_us = Vec::with_capacity(visitors * total);
+    let mut events = 0;
     for answers in try_join_all(readers).await? {
         let mut newest = 0;
-        for (value, at) in answers? {
-            let covered = responses[newest..value].iter();
-            delays_us
-                .extend(covered.map(|it| at.saturating_duration_since(it.1).as_micros() as u32));
-            (newest, events) = (value, events + 1);
+        for answer in answers? {
+            // A stream may skip values. An answer then delivers all writes since the last answer.
+            for response in &responses[newest..answer.value] {
+                let delay = answer.at.saturating_duration_since(response.at);
+                delays_us.push(delay.as_micros() as u32);
+            }
+            newest = answer.value;
+            events += 1;
         }
     }
+
     delays_us.sort_unstable();
     let [p50, p99, max] = [50, 99, 100]
         .map(|percent| f64::from(delays_us[(delays_us.len() - 1) * percent / 100]) / 1e3);
@@ -89,14 +113,14 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Returns the value and the time of each answer, up to that of the last write.
-async fn read(mut events: Events<TcpStream>, last: usize) -> Result<Vec<(usize, Instant)>> {
+/// Reads one visitor's answers until the counter has reached `last`.
+async fn read(mut events: Events<TcpStream>, last: usize) -> Result<Vec<Seen>> {
     let mut seen = Vec::new();
     loop {
         let event = events.next().await?;
         let value =
             event.data[0].as_u64().with_context(|| format!("no value in {event:?}"))? as usize;
-        seen.push((value, Instant::now()));
+        seen.push(Seen { value, at: Instant::now() });
         if value == last {
             return Ok(seen);
         }

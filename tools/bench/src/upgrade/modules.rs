@@ -1,4 +1,7 @@
-//! The versions of a module with one table, in each language.
+//! Builds the versions of the module that `upgrade` deploys, in Rust and in TypeScript.
+//!
+//! The module has one table of people, with an index by name. Each language has one source with placeholders in capitals,
+//! such as `ROOM_FIELD`. [`Dialect::source`] fills them for each [`Version`].
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,9 +20,11 @@ pub(super) enum Language {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     First,
-    /// An upgrade gives each row a room.
+    /// A row upgrade adds the field `room`.
     NewField,
+    /// Adds a unique index by phone number, which is filled in the background.
     StagedIndex,
+    /// The index is complete, and queries may use it.
     ReadableIndex,
     /// A migration rewrites each row of the table, which has only its first index again.
     Migration,
@@ -81,7 +86,7 @@ impl Rows {
 }
 "#;
 
-/// The parts of the source in which the versions differ.
+/// The source in one language, and the snippets that replace its placeholders.
 struct Dialect {
     file: &'static str,
     source: &'static str,
@@ -122,13 +127,22 @@ const IN_RUST: Dialect = Dialect {
 
 impl Dialect {
     fn source(&self, version: Version) -> String {
-        let (state_version, row_version, index, migration) = match version {
-            Version::First => ("1", "", "", ""),
-            Version::NewField => ("2", self.upgrade, "", ""),
-            Version::StagedIndex => ("2", ".version(2)", self.staged_index, ""),
-            Version::ReadableIndex => ("2", ".version(2)", self.readable_index, ""),
-            Version::Migration => ("3", ".version(2)", "", self.migration),
+        let state_version = match version {
+            Version::First => "1",
+            Version::NewField | Version::StagedIndex | Version::ReadableIndex => "2",
+            Version::Migration => "3",
         };
+        let row_version = match version {
+            Version::First => "",
+            Version::NewField => self.upgrade,
+            Version::StagedIndex | Version::ReadableIndex | Version::Migration => ".version(2)",
+        };
+        let index = match version {
+            Version::StagedIndex => self.staged_index,
+            Version::ReadableIndex => self.readable_index,
+            Version::First | Version::NewField | Version::Migration => "",
+        };
+        let migration = if version == Version::Migration { self.migration } else { "" };
         let has_room = version != Version::First;
         self.source
             .replace("ROOM_FIELD", if has_room { self.room_field } else { "" })
@@ -146,7 +160,7 @@ pub(super) struct Modules {
 }
 
 impl Modules {
-    /// Builds the versions that `directory` lacks.
+    /// Builds all versions in a project below `directory`. Versions from an earlier run are kept.
     pub(super) fn build(quorate: &Path, language: Language, directory: &Path) -> Result<Self> {
         let (name, dialect) = match language {
             Language::Rust => ("rust", IN_RUST),
@@ -164,6 +178,7 @@ impl Modules {
                 run(Path::new("npm"), &["install"]);
             }
         }
+
         let versions = [
             Version::First,
             Version::NewField,

@@ -1,4 +1,6 @@
-//! Lists of long tests. An entry stands for all tests whose names begin with it.
+//! Lists that tell `cargo xtask soak` which long tests CI runs, and how to schedule them.
+//!
+//! An entry is a prefix: it matches all tests whose names begin with it.
 
 /// The tests of `cargo xtask soak --ci`.
 pub(super) const CI: &[&str] = &[
@@ -65,7 +67,7 @@ pub(super) const GROUPS: &[&[&str]] = &[
 /// No other test runs beside these. They need all cores, or a node misses its heartbeats.
 pub(super) const ALONE: &[&str] = &["http::follower_serves_ten_thousand_streams"];
 
-/// Returns the position of the first entry that stands for the test `name`.
+/// Returns the position of the first entry that matches the test `name`.
 pub(super) fn position(list: &[&str], name: &str) -> Option<usize> {
     list.iter().position(|entry| name.starts_with(entry))
 }
