@@ -2,6 +2,10 @@
 //!
 //! A template is a crate in `modules/`, so the workspace compiles and tests it. Its manifest has the versions of
 //! this workspace. The files for TypeScript are in `guest-js/`.
+//!
+//! The result is `embedded.rs` in `OUT_DIR`: Rust constants with the path and the text of each file, in which
+//! `quorate new` fills in placeholders such as `@name@` and `@crate@`. An *entry* is one element of such a constant,
+//! as Rust source: `("src/lib.rs", include_str!("...")),`.
 
 #[path = "build/lock.rs"]
 mod lock;
@@ -17,24 +21,27 @@ use std::path::{Path, PathBuf};
 
 use manifest::Workspace;
 
-/// Directories of the crates that modules and their clients use. The workspace crates that these need are
-/// added.
-const SDK: [&str; 3] = ["guest-sdk", "sim", "client"];
+/// Directories of the crates that modules and their clients use. Their dependencies in the workspace are embedded too.
+const SDK_CRATES: [&str; 3] = ["guest-sdk", "sim", "client"];
 
 struct TemplateSource {
     /// Name of the template and of its module.
     name: &'static str,
-    /// Directory in `modules/`. The built-in `kv` and `work-queue` must keep their payloads and their old data.
-    /// A new module needs neither, so their templates are crates of their own.
+    /// Directory in `modules/`. The templates `kv` and `work-queue` are not the built-in modules of these names,
+    /// because those carry code for old payloads and old data, which a new module does not need.
     directory: &'static str,
     /// Description for the manifest of the new crate.
     description: &'static str,
-    /// Examples of a command and a query.
-    json: [&'static str; 2],
-    /// Type of the module.
-    module: &'static str,
-    /// The same examples in Rust, for the client program.
-    methods: [&'static str; 2],
+    /// An example of a command, for `quorate call`.
+    command_json: &'static str,
+    /// An example of a query, for `quorate query`.
+    query_json: &'static str,
+    /// The Rust type that has `#[module]`.
+    module_type: &'static str,
+    /// An example of a command, as a method call in the client program.
+    command_method: &'static str,
+    /// An example of a query, as a method call in the client program.
+    query_method: &'static str,
 }
 
 const TEMPLATES: [TemplateSource; 7] = [
@@ -42,57 +49,71 @@ const TEMPLATES: [TemplateSource; 7] = [
         name: "counter",
         directory: "built-in/counter",
         description: "A counter",
-        json: [r#"{"add":5}"#, "null"],
-        module: "Counter",
-        methods: ["add(5)", "value()"],
+        command_json: r#"{"add":5}"#,
+        query_json: "null",
+        module_type: "Counter",
+        command_method: "add(5)",
+        query_method: "value()",
     },
     TemplateSource {
         name: "kv",
         directory: "templates/kv",
         description: "A key-value store with watches",
-        json: [r#"{"set":{"key":"a","value":"1"}}"#, r#"{"get":{"key":"a"}}"#],
-        module: "Kv",
-        methods: [r#"set("a", "1")"#, r#"get("a")"#],
+        command_json: r#"{"set":{"key":"a","value":"1"}}"#,
+        query_json: r#"{"get":{"key":"a"}}"#,
+        module_type: "Kv",
+        command_method: r#"set("a", "1")"#,
+        query_method: r#"get("a")"#,
     },
     TemplateSource {
         name: "seats",
         directory: "templates/seats",
         description: "Seat reservations with holds that expire",
-        json: [r#"{"hold":{"seat":"A1"}}"#, r#"{"seat":{"seat":"A1"}}"#],
-        module: "Seats",
-        methods: [r#"hold("B1")"#, r#"seat("B1")"#],
+        command_json: r#"{"hold":{"seat":"A1"}}"#,
+        query_json: r#"{"seat":{"seat":"A1"}}"#,
+        module_type: "Seats",
+        command_method: r#"hold("B1")"#,
+        query_method: r#"seat("B1")"#,
     },
     TemplateSource {
         name: "work-queue",
         directory: "templates/work-queue",
         description: "A queue of jobs, each done by a client that can do it",
-        json: [r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#, r#""totals""#],
-        module: "WorkQueue",
-        methods: [r#"submit("resize=v1", "...", 10)"#, "totals()"],
+        command_json: r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#,
+        query_json: r#""totals""#,
+        module_type: "WorkQueue",
+        command_method: r#"submit("resize=v1", "...", 10)"#,
+        query_method: "totals()",
     },
     TemplateSource {
         name: "ledger",
         directory: "templates/ledger",
         description: "Accounts with transfers, holds, statements and payouts",
-        json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
-        module: "Ledger",
-        methods: [r#"open("bob")"#, r#"balance("bob")"#],
+        command_json: r#"{"open":{"account":"ann"}}"#,
+        query_json: r#"{"balance":{"account":"ann"}}"#,
+        module_type: "Ledger",
+        command_method: r#"open("bob")"#,
+        query_method: r#"balance("bob")"#,
     },
     TemplateSource {
         name: "partitioned",
         directory: "templates/partitioned",
         description: "Accounts in several partitions, with transfers between them",
-        json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
-        module: "Bank",
-        methods: [r#"open("bob")"#, r#"balance("bob")"#],
+        command_json: r#"{"open":{"account":"ann"}}"#,
+        query_json: r#"{"balance":{"account":"ann"}}"#,
+        module_type: "Bank",
+        command_method: r#"open("bob")"#,
+        query_method: r#"balance("bob")"#,
     },
     TemplateSource {
         name: "empty",
         directory: "templates/empty",
         description: "A replicated state machine",
-        json: [r#""nothing""#, r#""now""#],
-        module: "StateMachine",
-        methods: ["nothing()", "now()"],
+        command_json: r#""nothing""#,
+        query_json: r#""now""#,
+        module_type: "StateMachine",
+        command_method: "nothing()",
+        query_method: "now()",
     },
 ];
 
@@ -113,19 +134,22 @@ const CRATE_PARTS: [&str; 13] = [
     "web/src",
     "web/tsconfig.json",
 ];
-/// `quorate dev --watch` generates this file of a template.
+/// This file of a template is not embedded, because `quorate dev --watch` generates it.
 const WEB_CLIENT: &str = "web/src/client.ts";
 
 fn main() {
     // Not `env!`: the checkout may have moved since this script was compiled.
-    let directory = |name| PathBuf::from(env::var_os(name).expect("cargo sets it"));
-    let (package, out) = (directory("CARGO_MANIFEST_DIR"), directory("OUT_DIR"));
+    let path_in_variable = |name| PathBuf::from(env::var_os(name).expect("cargo sets it"));
+    let package = path_in_variable("CARGO_MANIFEST_DIR");
+    let out = path_in_variable("OUT_DIR");
     let root = package.parent().expect("the crate is in a directory of the workspace");
+    // Passes the git commit and the version of rustc to the binary.
     origin::export(root);
-    let mut embedder = Embedder { root, out: &out };
+    let embedder = Embedder { root, out: &out };
     let workspace = Workspace::parse(&embedder.read("Cargo.toml"));
-    let lock = embedder.read("Cargo.lock");
+    let workspace_lock = embedder.read("Cargo.lock");
 
+    // The registry dependencies of the SDK and all templates. The embedded Cargo.lock is reduced to these.
     let mut dependencies = BTreeSet::new();
     let mut code = String::from("const SDK: &[File] = &[\n");
     code += &embedder.sdk(&workspace, &mut dependencies);
@@ -134,14 +158,17 @@ fn main() {
         code += &embedder.template(&workspace, template, &mut dependencies);
     }
     code += "];\n\n";
-    let lock = embedder.write("Cargo.lock", &lock::for_dependencies(&lock, &dependencies));
+    let reduced_lock = lock::for_dependencies(&workspace_lock, &dependencies);
+    let lock = embedder.write("Cargo.lock", &reduced_lock);
     code += &format!("const LOCK: &str = {lock};\n");
     code += &format!("const TYPESCRIPT: &[File] = &[\n{}];\n", embedder.typescript());
     embedder.write("embedded.rs", &code);
 }
 
 struct Embedder<'a> {
+    /// The root of the workspace.
     root: &'a Path,
+    /// Cargo's `OUT_DIR`.
     out: &'a Path,
 }
 
@@ -172,6 +199,7 @@ impl Embedder<'_> {
         files
     }
 
+    /// Adds `part` to `files` if it is a file, and all files below it if it is a directory.
     fn collect(&self, folder: &Path, part: &str, excluded: &[&str], files: &mut Vec<String>) {
         let path = folder.join(part);
         if excluded.contains(&part) || !path.exists() {
@@ -190,23 +218,24 @@ impl Embedder<'_> {
     }
 
     /// Returns the entries of the constant `SDK`: the crates, and a manifest of their workspace.
-    /// Adds their dependencies from the registry.
+    /// Adds the names of their registry dependencies to `dependencies`.
     fn sdk(&self, workspace: &Workspace, dependencies: &mut BTreeSet<String>) -> String {
-        let mut folders: Vec<String> = SDK.map(str::to_owned).to_vec();
+        let mut folders: Vec<String> = SDK_CRATES.map(str::to_owned).to_vec();
         let mut entries = String::new();
+        // `folders` is also the work list: it grows by the workspace crates that each crate needs.
         let mut next = 0;
         while let Some(folder) = folders.get(next).cloned() {
             next += 1;
             let manifest = self.read(&format!("{folder}/Cargo.toml"));
-            let crate_ = workspace.sdk_manifest(&manifest);
-            dependencies.extend(crate_.registry);
-            for other in crate_.folders {
+            let generated = workspace.sdk_manifest(&manifest);
+            dependencies.extend(generated.registry);
+            for other in generated.folders {
                 if !folders.contains(&other) {
                     folders.push(other);
                 }
             }
             let path = format!("{folder}/Cargo.toml");
-            let included = self.write(&format!("sdk/{path}"), &crate_.manifest);
+            let included = self.write(&format!("sdk/{path}"), &generated.manifest);
             entries += &format!("    ({path:?}, {included}),\n");
             for file in self.files(&folder, &["tests", "clippy.toml", "behaviour.jsonl"]) {
                 let path = format!("{folder}/{file}");
@@ -227,60 +256,44 @@ impl Embedder<'_> {
             self.collect(&folder, part, &[], &mut files);
         }
         files.sort();
-        let files = files.iter().map(|file| (file.as_str(), file.as_str()));
-        let entry = |(path, source): (&str, &str)| {
+        let entry = |path: &str, source: &str| {
             let source = folder.join(source).display().to_string();
             format!("    ({path:?}, include_str!({source:?})),\n")
         };
-        files.chain([("sdk/host.d.ts", "runtime/host.d.ts")]).map(entry).collect()
+        let entries: String = files.iter().map(|file| entry(file, file)).collect();
+        // A new project has the declarations of the runtime's functions in its copy of the library.
+        entries + &entry("sdk/host.d.ts", "runtime/host.d.ts")
     }
 
-    /// Returns the files of a crate that calls the module.
+    /// Returns the path and the text of each file of the client program, a crate that calls the module.
     fn client_program(&self, template: &TemplateSource) -> [(&'static str, String); 2] {
-        let [command, query] = template.methods;
         let program = self.read("cli/templates/client/main.rs");
         let program = program
-            .replace("@module@", template.module)
-            .replace("@command@", command)
-            .replace("@typed-query@", query);
-        // Under its usual name, `cargo install --git` would read it, and report its placeholders.
+            .replace("@module@", template.module_type)
+            .replace("@command@", template.command_method)
+            .replace("@typed-query@", template.query_method);
+        // The manifest ends in `.in`, or else `cargo install --git` would parse it and complain about its placeholders.
         let manifest = self.read("cli/templates/client/Cargo.toml.in");
         [("client/Cargo.toml", manifest), ("client/src/main.rs", program)]
     }
 
-    /// Returns an entry of the constant `TEMPLATES`. Adds its dependencies from the registry.
+    /// Returns an entry of the constant `TEMPLATES`. Adds the names of its registry dependencies to `all_dependencies`.
     fn template(
-        &mut self,
+        &self,
         workspace: &Workspace,
         template: &TemplateSource,
         all_dependencies: &mut BTreeSet<String>,
     ) -> String {
         let name = template.name;
         let folder = format!("modules/{}", template.directory);
-        let manifest = self.read(&format!("{folder}/Cargo.toml"));
-        let generated = workspace.template_manifest(&manifest);
+        let original_manifest = self.read(&format!("{folder}/Cargo.toml"));
+        let generated = workspace.template_manifest(&original_manifest);
         let dependencies: Vec<_> = generated.registry.iter().cloned().collect();
         all_dependencies.extend(generated.registry);
 
-        // A new module is named after its crate.
-        let name_option = format!("name = {name:?},");
-        let package = manifest.lines().find_map(|line| line.strip_prefix("name = "));
-        let crate_name = package.expect("a crate has a name").trim_matches('"').replace('-', "_");
-        let mut has_name = false;
-        let mut entries = String::new();
         let manifest = self.write(&format!("{folder}/Cargo.toml"), &generated.manifest);
-        entries += &format!("        (\"Cargo.toml\", {manifest}),\n");
-        for file in self.files(&folder, &[WEB_CLIENT]) {
-            let text = self.read(&format!("{folder}/{file}"));
-            has_name |= text.contains(&name_option);
-            let text = text.replace(&format!("    {name_option}\n"), "");
-            let text = text.replace(&format!("{name_option} "), "").replace(&crate_name, "@crate@");
-            // `quorate module build` writes the module to this path.
-            let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
-            let included = self.write(&format!("{folder}/{file}"), &text);
-            entries += &format!("        ({file:?}, {included}),\n");
-        }
-        assert!(has_name, "{folder} does not name its module in `#[module]`");
+        let mut entries = format!("        (\"Cargo.toml\", {manifest}),\n");
+        entries += &self.template_sources(name, &folder, &original_manifest);
         for (path, text) in self.client_program(template) {
             let included = self.write(&format!("{folder}/{path}"), &text);
             entries += &format!("        ({path:?}, {included}),\n");
@@ -288,7 +301,32 @@ impl Embedder<'_> {
         format!(
             "    Template {{\n        name: {name:?},\n        description: {:?},\n        call: {:?},\n        \
              query: {:?},\n        dependencies: &{dependencies:?},\n        files: &[\n{entries}        ],\n    }},\n",
-            template.description, template.json[0], template.json[1],
+            template.description, template.command_json, template.query_json,
         )
+    }
+
+    /// Returns the entries for the files of the template `name`, except for its manifest. The template's own names are
+    /// removed from these files, or become placeholders.
+    fn template_sources(&self, name: &str, folder: &str, manifest: &str) -> String {
+        let package = manifest.lines().find_map(|line| line.strip_prefix("name = "));
+        let crate_name = package.expect("a crate has a name").trim_matches('"').replace('-', "_");
+        let name_option = format!("name = {name:?},");
+        let mut has_name = false;
+        let mut entries = String::new();
+        for file in self.files(folder, &[WEB_CLIENT]) {
+            let text = self.read(&format!("{folder}/{file}"));
+            has_name |= text.contains(&name_option);
+            // A new module is named after its crate, so the option `name` of `#[module]` is removed. It has a line of
+            // its own, or other options follow it.
+            let text = text.replace(&format!("    {name_option}\n"), "");
+            let text = text.replace(&format!("{name_option} "), "");
+            let text = text.replace(&crate_name, "@crate@");
+            // `quorate module build` writes the module to this path.
+            let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
+            let included = self.write(&format!("{folder}/{file}"), &text);
+            entries += &format!("        ({file:?}, {included}),\n");
+        }
+        assert!(has_name, "{folder} does not name its module in `#[module]`");
+        entries
     }
 }

@@ -68,17 +68,22 @@ def parse_rule(text: str) -> tuple[int, list[int]]:
 
 
 def dated_changes(file: bytes) -> list[int]:
-    """Returns two numbers for each change on a fixed date: its Unix time, and the offset before it, in minutes."""
+    """Returns two numbers for each change on a fixed date: its Unix time, and the offset before it, in minutes.
+
+    `file` is a TZif file. It describes each offset that the zone has ever had as a *type*, and each change names the
+    type that starts with it.
+    """
     # A TZif file has two blocks, each with a header. The second one has times of 64 bits.
     times_start = file.index(b"TZif", 4) + TZIF_HEADER_SIZE
     # The header ends with three counts of four bytes each: changes, types, and bytes of names.
     change_count, type_count = struct.unpack_from(">2l", file, times_start - 12)
-    # The time of each change is followed by the index of its type, one byte each, and then by the types.
+    # Three arrays follow the header: the time of each change, the index of each change's type (one byte), the types.
     indexes_start = times_start + TZIF_TIME_SIZE * change_count
     types_start = indexes_start + change_count
 
     times = struct.unpack_from(f">{change_count}q", file, times_start)
     type_after = file[indexes_start:types_start]
+    # Before the first change, a zone has type 0.
     type_before = [0, *type_after]
     # A type begins with its offset in seconds.
     offsets = [struct.unpack_from(">l", file, types_start + TZIF_TYPE_SIZE * index)[0] for index in range(type_count)]
@@ -95,6 +100,7 @@ def table(directory: Path) -> str:
     zones_by_rules: dict[str, list[str]] = {}
     for path in sorted(directory.rglob("*")):
         file = path.read_bytes() if path.is_file() else b""
+        # `Factory` is a placeholder, and not a real zone.
         if not file.startswith(b"TZif") or path.name == "Factory":
             continue
         # The last line of the file is the POSIX rule for all later years.

@@ -1,4 +1,5 @@
-//! Manifests of crates that leave this workspace, for `quorate new`.
+//! Rewrites the manifests of the SDK and of the templates, so that they work outside this workspace. `build.rs` embeds
+//! the results, and `quorate new` writes them into a new project.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +10,7 @@ pub(crate) struct Workspace {
     package: Table,
     dependencies: Table,
     lints: Value,
+    /// `[profile.guest]`, with which modules are compiled. It becomes the release profile of a new crate.
     guest_profile: Table,
 }
 
@@ -56,13 +58,12 @@ impl Workspace {
         }
         let names = manifest.get("dependencies").and_then(Value::as_table);
         let names: Vec<String> = names.into_iter().flat_map(Table::keys).cloned().collect();
-        let (registry, folders) = self.split(&names);
+        let (registry, folders) = self.split_by_source(&names);
         GeneratedManifest { manifest: to_toml(manifest), registry, folders }
     }
 
     /// Returns the manifest of a new crate, from that of a module. `quorate new` fills in `@name@`
-    /// and
-    /// `@description@`.
+    /// and `@description@`.
     pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest {
         let manifest = parse(text);
         let mut output = String::from(HEAD);
@@ -71,33 +72,33 @@ impl Workspace {
         {
             output += &format!("\n[package.metadata.quorate]\n{settings}");
         }
-        let mut all = Vec::new();
+        let mut names: Vec<String> = Vec::new();
         for kind in ["dependencies", "dev-dependencies"] {
             let Some(Value::Table(of_kind)) = manifest.get(kind) else {
                 continue;
             };
+            names.extend(of_kind.keys().cloned());
             let lines: Vec<String> = of_kind
                 .keys()
-                .inspect(|name| all.push((*name).clone()))
                 .map(|name| format!("{name} = {}\n", self.dependency(name, &of_kind[name])))
                 .collect();
             if !lines.is_empty() {
                 output += &format!("\n[{kind}]\n{}", lines.concat());
             }
         }
-        if all.iter().any(|name| name == SIMULATOR) {
+        if names.iter().any(|name| name == SIMULATOR) {
             output += FEATURES;
         }
         output += LINTS;
         output += "\n# Optimised for speed, which saves fuel. Keeps function names, which the logs show after a trap.\n[profile.release]\n";
         output += &self.guest_profile.to_string();
-        let (registry, folders) = self.split(&all);
+        let (registry, folders) = self.split_by_source(&names);
         GeneratedManifest { manifest: output, registry, folders }
     }
 
-    /// Returns a dependency for a crate outside of the workspace.
-    fn dependency(&self, name: &str, here: &Value) -> String {
-        let here = here.as_table().expect("members inherit their dependencies");
+    /// Returns a dependency as inline TOML that inherits nothing. `in_member` is its entry in the template's manifest.
+    fn dependency(&self, name: &str, in_member: &Value) -> String {
+        let in_member = in_member.as_table().expect("members inherit their dependencies");
         let mut dependency = match &self.dependencies[name] {
             Value::String(version) => {
                 Table::from_iter([("version".to_owned(), Value::String(version.clone()))])
@@ -109,18 +110,19 @@ impl Workspace {
             *path = format!("sdk/{path}");
             dependency.remove("version");
         }
-        // The features of the simulator are optional: see `FEATURES`.
-        let more = here.get("features").filter(|_| name != SIMULATOR);
-        if let Some(Value::Array(more)) = more {
+        // Keep the features that the template adds. For the simulator, the user turns them on: see `FEATURES`.
+        if name != SIMULATOR
+            && let Some(Value::Array(added)) = in_member.get("features")
+        {
             let features = dependency.entry("features").or_insert(Value::Array(Vec::new()));
             let features = features.as_array_mut().expect("features are a list");
-            features.extend(more.iter().cloned());
+            features.extend(added.iter().cloned());
         }
         Value::Table(dependency).to_string()
     }
 
-    /// Separates dependencies from the registry from those of the workspace.
-    fn split(&self, names: &[String]) -> (BTreeSet<String>, BTreeSet<String>) {
+    /// Returns the names of the registry dependencies, and the directories of the workspace dependencies.
+    fn split_by_source(&self, names: &[String]) -> (BTreeSet<String>, BTreeSet<String>) {
         let mut registry = BTreeSet::new();
         let mut folders = BTreeSet::new();
         for name in names {

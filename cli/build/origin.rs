@@ -1,14 +1,14 @@
-//! Tells the binary its commit and its compiler.
+//! The part of `build.rs` that passes the git commit and the version of rustc to the binary, as environment variables.
 
 use std::env;
 use std::path::Path;
 use std::process::Command;
 
-/// Sets `QUORATE_COMMIT` and `QUORATE_RUSTC`. Sources without git can set the first one themselves.
+/// Sets `QUORATE_COMMIT` and `QUORATE_RUSTC`. A build without git can set `QUORATE_COMMIT` in its environment.
 ///
 /// Only a release build asks git. Otherwise each commit would compile and link the CLI again.
 pub(crate) fn export(root: &Path) {
-    // Another repository may contain these sources.
+    // Without a `.git` of its own, git would report the commit of a repository that contains these sources.
     let asks_git =
         root.join(".git").exists() && env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let git = |arguments: &[&str]| {
@@ -28,6 +28,7 @@ pub(crate) fn export(root: &Path) {
     println!("cargo::rustc-env=QUORATE_RUSTC={}", rustc.unwrap_or("unknown"));
 }
 
+/// Returns the trimmed standard output, or `None` if the command fails.
 fn output(command: &mut Command) -> Option<String> {
     let output = command.output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())

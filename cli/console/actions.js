@@ -1,4 +1,4 @@
-// Buttons that do something, and dialogs.
+// Buttons that run an asynchronous action, and modal dialogs. The pages of the console share them.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Content, Properties } from "./elements.js" */
@@ -47,7 +47,8 @@ export function requireLeader({ leader }, buttons) {
 }
 
 /**
- * Returns true if the user agrees. Unlike `confirm`, this does not stop the refresh of the verdict.
+ * Returns true if the user agrees. Unlike `confirm`, this does not block the page, so the cluster's health
+ * keeps refreshing.
  * @param {string} question
  * @param {string} action The title of the button that agrees.
  * @param {Content[]} content

@@ -1,8 +1,8 @@
-// Requests to the process that serves this page. It passes them on to the nodes.
+// Requests to `quorate console`, the process that serves this page. That process passes them on to the nodes.
 
 /** @import { CallKind, DryRun, Report } from "./types.js" */
 
-/** The process needs at most 8 s for the status, even if nodes are silent. */
+/** `quorate console` needs at most 8 s for the status, even if nodes are silent. */
 const STATUS_MS_MAX = 12_000;
 const READ_MS_MAX = 8000;
 
@@ -15,7 +15,7 @@ export class RequestError extends Error {
   }
 }
 
-/** The secret of this console, from the address of the page. */
+/** Authenticates each request to `quorate console`. It comes from the URL of the page. */
 export const secret = new URLSearchParams(location.search).get("key");
 /** The cluster that this tab shows. Null stands for the first one of the console. */
 export const chosenCluster = new URLSearchParams(location.search).get("cluster");
@@ -49,7 +49,8 @@ async function request(path, options) {
 export const getClusters = () => request("/clusters", { signal: AbortSignal.timeout(READ_MS_MAX) });
 
 /**
- * Returns the report of `quorate cluster status`. Requests to a node need its result.
+ * Returns the report of `quorate cluster status`. Call this before any request to a node, because
+ * `quorate console` learns the addresses of the nodes from the report.
  * @returns {Promise<Report>}
  */
 export const getStatus = () => request("/status", { signal: AbortSignal.timeout(STATUS_MS_MAX) });

@@ -1,10 +1,11 @@
-// What the console knows about the cluster, and for how long it may believe that.
+// The console's view of the cluster: the newest report of `quorate cluster status`, until that report expires.
+// main.js calls `check` regularly, and the pages read the result.
 
 /** @import { Tone } from "./elements.js" */
 /** @import { Member, Report, Status } from "./types.js" */
 import { getStatus, messageOf } from "./api.js";
 
-/** A report says nothing after this time. Bad news last longer, because silent nodes delay the next one. */
+/** A report expires at this age. An unhealthy one lasts longer, because silent nodes delay the next report. */
 const HEALTHY_MS_MAX = 6000;
 const UNHEALTHY_MS_MAX = 15_000;
 
@@ -12,12 +13,12 @@ const UNHEALTHY_MS_MAX = 15_000;
  * @typedef {object} ClusterNode
  * @property {string} id
  * @property {string} key Differs even if nodes of two clusters have the same id.
- * @property {Status | null} status Null unless the node has just answered.
+ * @property {Status | null} status Null unless the node has answered in the current report.
  * @property {{ status: Status, time: number }} [last] Its newest answer, however old.
  * @property {Member} [member]
  * @property {string[]} problems
  * @property {string} state A few words, such as `leader` or `no answer`.
- * @property {Tone} tone
+ * @property {Tone} tone The colour of `state`.
  */
 
 export class Cluster {
@@ -27,22 +28,27 @@ export class Cluster {
   #nodes = [];
   /** @type {string | null} The reason why the last check gave no report. */
   failure = null;
-  /** @type {number | null} The time of the last report. Unlike `performance.now`, it counts a suspend. */
+  /** @type {number | null} The time of the last report. From `Date.now`, which runs on while the machine sleeps. */
   checkedAt = null;
+  /** The name of the service, or else of the cluster. Empty before the first report. */
   name = "";
-  /** The start of a command line for this cluster. */
+  /** The start of a command line for this cluster, such as `quorate --service bank`. */
   cli = "quorate";
 
+  /** Fetches a new report. Never throws: an error goes into `failure`. */
   async check() {
     try {
       const report = await getStatus();
       this.#nodes = nodesOf(report, this.#nodes);
-      [this.#report, this.failure, this.checkedAt] = [report, null, Date.now()];
-      const own = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
-      this.name = report.service ?? own ?? this.name;
+      this.#report = report;
+      this.failure = null;
+      this.checkedAt = Date.now();
+      const clusterName = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
+      this.name = report.service ?? clusterName ?? this.name;
       if (report["service-flags"]) this.cli = `quorate ${report["service-flags"]}`;
     } catch (error) {
-      [this.#report, this.failure] = [null, messageOf(error)];
+      this.#report = null;
+      this.failure = messageOf(error);
     }
   }
 
@@ -52,7 +58,10 @@ export class Cluster {
     return age <= (this.#report?.healthy ? HEALTHY_MS_MAX : UNHEALTHY_MS_MAX) ? this.#report : null;
   }
 
-  /** @returns {ClusterNode[]} */
+  /**
+   * Without a current report, these are the last known nodes, in the state `unknown`.
+   * @returns {ClusterNode[]}
+   */
   get nodes() {
     if (this.report) return this.#nodes;
     return this.#nodes.map((node) => ({
@@ -64,6 +73,7 @@ export class Cluster {
     }));
   }
 
+  /** The status of the leader, or null. */
   get leader() {
     const id = this.report?.leader;
     return this.nodes.find((node) => node.id === id && node.status?.role === "leader")?.status ?? null;
@@ -77,7 +87,7 @@ export class Cluster {
   }
 
   /**
-   * Returns the number of committed entries that a node has not applied. Without a leader, nobody knows it.
+   * Returns the number of committed entries that a node has not applied. Returns null without a leader.
    * @param {Status} status
    */
   behind(status) {
@@ -86,13 +96,13 @@ export class Cluster {
     return Math.max(Math.max(...committed) - Number(status["applied-index"]), 0);
   }
 
-  /** Returns the id of the node that takes changes, or fails. */
+  /** Returns the id of the leader, or throws. */
   leaderId() {
     if (!this.leader) throw new Error("this needs a leader, and the console knows none at the moment");
     return this.leader["node-id"];
   }
 
-  /** Returns the id of the best node to read from, or fails. */
+  /** Returns the id of the best node to read from, or throws. */
   readerId() {
     if (!this.newest) throw new Error("no node answers");
     return this.newest["node-id"];
@@ -101,16 +111,18 @@ export class Cluster {
 
 /**
  * @param {Report} report
- * @param {ClusterNode[]} before
+ * @param {ClusterNode[]} before The previous result. A silent node keeps its `member` and `last` from there.
  * @returns {ClusterNode[]}
  */
 function nodesOf(report, before) {
   const members = report.nodes.flatMap((node) => ("error" in node ? [] : node.members));
   return report.nodes.map((node, index) => {
     const id = node["node-id"];
-    const key = `${id}/${report.nodes.slice(0, index).filter((other) => other["node-id"] === id).length}`;
+    const earlierWithSameId = report.nodes.slice(0, index).filter((other) => other["node-id"] === id);
+    const key = `${id}/${earlierWithSameId.length}`;
     const old = before.find((other) => other.key === key);
     const status = "error" in node ? null : node;
+    // Prefer the node's own list of members to those of the other nodes.
     const member = [...(status?.members ?? []), ...members].find((other) => other.id === id) ?? old?.member;
     const last = status ? { status, time: Date.now() } : old?.last;
     return {
@@ -134,7 +146,7 @@ function nodesOf(report, before) {
 function stateOf(status, problems, report) {
   if (!status) return { state: "no answer", tone: "bad" };
   if (status.role === "stopped") return { state: "not started", tone: "bad" };
-  // A node keeps its role without a majority, and one of an older release does not even notice that.
+  // The role alone can mislead: a node that has lost the majority still calls itself leader or follower.
   if (report.leader === undefined) return { state: "no leader", tone: "bad" };
   const isOldLeader = status.role === "leader" && status["node-id"] !== report.leader;
   if (status.leader === null || isOldLeader) return { state: "cut off", tone: "bad" };

@@ -1,4 +1,5 @@
 // A form for one command or query of a module, made from its schema.
+// The page Call shows it. A variant is one command or query in that schema (schema.js).
 
 /** @import { Variant } from "./schema.js" */
 /** @import { Schema, Type } from "./types.js" */
@@ -18,7 +19,9 @@ function controlOf(schema, field, isRequired) {
   const type = types.length === 1 ? types[0] : undefined;
   const choices = (field.oneOf ?? [field]).flatMap((choice) => choice.enum ?? [choice.const]);
   const values = type === "boolean" ? [false, true] : choices;
-  if (!values.includes(undefined)) {
+  // An alternative that has neither `enum` nor `const` has put undefined into `choices`.
+  const hasFixedValues = !values.includes(undefined);
+  if (hasFixedValues) {
     const texts = [...(isRequired ? [] : [""]), ...values.map((value) => JSON.stringify(value))];
     const options = texts.map((text) => create("option", {}, text));
     const control = create("select", {}, options);
@@ -31,12 +34,21 @@ function controlOf(schema, field, isRequired) {
     if (control.value === "" && !isRequired) return undefined;
     if (control.value === "null" && [field.type].flat().includes("null")) return "null";
     if (type === "string") return JSON.stringify(control.value);
-    // Other values are JSON. Their text is only checked, because JavaScript would round numbers.
+    // Other values are typed in as JSON. Pass the text on unchanged, because parsing would round large numbers.
     const text = control.value.trim() || "null";
     control.setCustomValidity(isJson(text) ? "" : "This is not JSON. A string needs quotes.");
     return text;
   };
   return { control, read };
+}
+
+/**
+ * Joins names and JSON texts into the text of an object. Leaves out the names whose text is undefined.
+ * @param {[string, string | undefined][]} entries
+ */
+function objectText(entries) {
+  const present = entries.filter(([, json]) => json !== undefined);
+  return `{${present.map(([key, json]) => `${JSON.stringify(key)}:${json}`).join(",")}}`;
 }
 
 /**
@@ -58,18 +70,17 @@ export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
     return { key, control, read, elements: [label, control, description] };
   };
   /** @typedef {ReturnType<typeof controlOf> & { key: string, elements: HTMLElement[] }} Field */
+  const contentField = () => (content === null ? [] : [field(name, content, true)]);
   const properties = content?.properties;
+  // An object has a field for each property. Other content is one field, and a variant without content has none.
   const fields = properties
     ? fieldNames(content, order).map((key) => field(key, properties[key], !!content.required?.includes(key)))
-    : [content ?? []].flat().map((type) => field(name, type, true));
-  /** @param {[string, string | undefined][]} entries */
-  const object = (entries) =>
-    `{${entries.flatMap(([key, json]) => (json === undefined ? [] : `${JSON.stringify(key)}:${json}`))}}`;
+    : contentField();
   const changed = () => {
     if (content === null) return show(JSON.stringify(name));
     for (const { control } of fields) control.setCustomValidity("");
-    const whole = properties ? object(fields.map(({ key, read }) => [key, read()])) : fields[0].read();
-    show(isWrapped ? object([[name, whole]]) : (whole ?? "null"));
+    const json = properties ? objectText(fields.map(({ key, read }) => [key, read()])) : fields[0].read();
+    show(isWrapped ? objectText([[name, json]]) : (json ?? "null"));
   };
   changed();
   const elements = fields.flatMap((field) => field.elements);

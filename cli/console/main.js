@@ -1,4 +1,5 @@
-// Shows the verdict and the page that the address names, and refreshes them.
+// The entry point of the console. Shows the verdict on the cluster's health, and below it the page that the URL's
+// fragment names. Refreshes both.
 
 import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
@@ -31,7 +32,7 @@ const PAGES = [
   { name: "call", title: "Call", open: openCall },
   { name: "limits", title: "Limits", open: openLimits },
 ];
-/** For the title, which is all that a tab in the background shows. */
+/** The prefix of the title for each tone of the verdict. A tab in the background shows only its title. */
 const ALARMS = { good: "", warning: "Unhealthy – ", bad: "No leader – ", unknown: "No contact – " };
 
 /** @param {string} selector */
@@ -43,7 +44,7 @@ let page = PAGES[0];
 let refreshPage = async () => {};
 
 /**
- * Returns a function that starts `work`, unless it still runs.
+ * Returns a function that starts `work`, unless the previous call is still running.
  * @param {() => Promise<void>} work
  */
 function oneAtATime(work) {
@@ -72,12 +73,14 @@ function openPage() {
     create("a", { href: `#${name}`, "aria-current": name === page.name ? "page" : undefined }, title),
   );
   update(find("nav"), links);
-  const [main, problem] = [create("main"), find("#problem")];
+  const main = create("main");
+  const problem = find("#problem");
   find("main").replaceWith(main);
   problem.hidden = true;
   const refresh = page.open(main, cluster, recorder);
   refreshPage = oneAtATime(async () => {
-    if (document.hidden || (cluster.checkedAt === null && cluster.failure === null)) return;
+    const isBeforeFirstCheck = cluster.checkedAt === null && cluster.failure === null;
+    if (document.hidden || isBeforeFirstCheck) return;
     const failure = await refresh().then(() => null, messageOf);
     // The user may have opened another page meanwhile.
     if (!main.isConnected) return;
@@ -95,10 +98,11 @@ offerClusters(find("#cluster"));
 
 const measure = oneAtATime(() => recorder.measure(cluster));
 
-// A report also expires while a check hangs.
+// A report also expires while the loop below hangs in a check. This timer then keeps the page up to date.
 setInterval(() => {
   showVerdict();
-  if (cluster.report || cluster.checkedAt === null) return;
+  const hasLostReport = !cluster.report && cluster.checkedAt !== null;
+  if (!hasLostReport) return;
   measure();
   refreshPage();
 }, 1000);
@@ -108,6 +112,7 @@ for (;;) {
   await cluster.check();
   showVerdict();
   const measured = measure();
+  // These two pages show metrics, so they are refreshed again when the new ones have arrived.
   if (page.open === openOverview || page.open === openFunctions) measured.then(() => refreshPage());
   refreshPage();
   await new Promise((resolve) => setTimeout(resolve, CHECK_PAUSE_MS));

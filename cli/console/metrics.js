@@ -1,4 +1,4 @@
-// Reads the text of `/metrics`, and computes rates and quantiles.
+// Parses the Prometheus text that a node serves at `/metrics`, and computes rates and quantiles.
 
 /** @typedef {{ name: string, labels: Record<string, string>, value: number }} Series */
 /** @typedef {Map<string, Series>} Metrics By name and labels. */
@@ -9,6 +9,7 @@
  */
 export function parse(text) {
   const metrics = new Map();
+  // A line is `name{label="a"} value`. `id` is all before the value, and `inner` is the text between the braces.
   for (const [, id, name, inner, value] of text.matchAll(/^((\w+)(?:\{(.*)\})?) (\S+)$/gm)) {
     const labels = [...(inner ?? "").matchAll(/(\w+)="([^"]*)"/g)].map((label) => label.slice(1));
     metrics.set(id, { name, labels: Object.fromEntries(labels), value: Number(value) });
@@ -17,7 +18,8 @@ export function parse(text) {
 }
 
 /**
- * Returns the growth of each counter per second. A counter with labels appears with its first event.
+ * Returns the growth of each counter per second. A counter that `before` lacks was 0: a counter with labels
+ * appears only with its first event.
  * @param {Metrics} now
  * @param {Metrics} before Of the same process.
  * @param {number} seconds
@@ -44,7 +46,7 @@ export function sum(all, name, filter = () => true) {
 
 /**
  * Estimates the milliseconds below which a share of the events stayed. Returns null without events.
- * @param {number} share
+ * @param {number} share From 0 to 1, such as 0.99.
  * @param {Series[]} all
  * @param {string} name A histogram of seconds.
  * @param {Filter} filter
@@ -59,13 +61,17 @@ export function quantile(share, all, name, filter = () => true) {
   }
   const rank = share * (buckets.get(Infinity) ?? 0);
   if (rank === 0) return null;
-  let lower = 0;
-  let below = 0;
+  // The buckets are cumulative. Interpolate in the first one that reaches `rank`, as Prometheus does.
+  let previousLimit = 0;
+  let previousEvents = 0;
   for (const [limit, events] of [...buckets].sort(([a], [b]) => a - b)) {
     if (limit === Infinity) break;
-    if (events >= rank) return lower + ((limit - lower) * (rank - below)) / (events - below);
-    lower = limit;
-    below = events;
+    if (events >= rank) {
+      const width = limit - previousLimit;
+      return previousLimit + (width * (rank - previousEvents)) / (events - previousEvents);
+    }
+    previousLimit = limit;
+    previousEvents = events;
   }
-  return lower;
+  return previousLimit;
 }

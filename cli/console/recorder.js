@@ -1,5 +1,5 @@
-// Measurements and events since the page was opened. Nodes keep no history, so the page records its own. It survives
-// a reload, in the tab's session storage.
+// Measurements and events since the page was opened. Nodes keep no history, so the page records its own. The
+// samples and events survive a reload, in the tab's session storage. A function is a command or query of the module.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
@@ -9,6 +9,7 @@ import { moduleName } from "./format.js";
 import { parse, quantile, rates, sum } from "./metrics.js";
 import { verdictOf } from "./verdict.js";
 
+/** Older samples are dropped. */
 const KEPT_MS = 30 * 60_000;
 /** The rates of single functions are means over this time. */
 const RECENT_MS = 60_000;
@@ -18,7 +19,7 @@ const START_TIME = "process_start_time_seconds";
 /** Outcomes of requests that have reached the module. */
 const EXECUTED = ["applied", "answered", "application-error", "trapped"];
 
-/** @typedef {Record<string, number | null>} Values By the name of a line. Null if unknown. */
+/** @typedef {Record<string, number | null>} Values By the name of a line in a chart. Null if unknown. */
 /** @typedef {{ time: number, tone: Tone, charts: Record<string, Values> }} Sample */
 /** @typedef {{ time: number, tone: Tone, text: string }} ClusterEvent */
 
@@ -29,17 +30,18 @@ export class Recorder {
   events = [];
   /** @type {Map<string, { time: number, metrics: Metrics }>} The newest metrics of the nodes that answer. */
   #latest = new Map();
-  /** @type {Map<string, string>} The last statement about each subject of events. */
+  /** @type {Map<string, string>} The last text for each subject: a node, the leader, the module or the verdict. */
   #statements = new Map();
   /** @type {Map<string, number>} The last uptime of each node. A smaller one shows a restart. */
   #uptimes = new Map();
-  /** @type {{ time: number, seconds: number, growth: Series[] }[]} The growth of the series of functions. */
+  /** @type {{ time: number, seconds: number, growth: Series[] }[]} The calls of functions, by sample. */
   #recent = [];
-  /** @type {number | null} */
+  /** @type {number | null} The time of the last sample. */
   #measuredAt = null;
 
   constructor() {
     try {
+      // JSON has only the public fields: `samples` and `events`.
       Object.assign(this, JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "{}"));
       addEventListener("pagehide", () => sessionStorage.setItem(STORAGE_KEY, JSON.stringify(this)));
     } catch {
@@ -82,12 +84,15 @@ export class Recorder {
       const uptime = status?.["uptime-seconds"] ?? this.#uptimes.get(key) ?? 0;
       if (uptime < (this.#uptimes.get(key) ?? 0)) this.#add("warning", `Node ${id} has restarted`);
       this.#uptimes.set(key, uptime);
+      // A new leader gets its event below, so record the state without a second one.
       if (state === "leader") this.#statements.set(key, state);
-      else this.#state(key, tone, `Node ${id}: ${state}`);
+      else this.#reportChange(key, tone, `Node ${id}: ${state}`);
     }
-    if (leader) this.#state("leader", "good", `Node ${leader["node-id"]} leads in term ${leader.term}`);
-    if (leader?.module) this.#state("module", "good", `${moduleName(leader.module)} is active`);
-    this.#state("verdict", tone, title);
+    if (leader) {
+      this.#reportChange("leader", "good", `Node ${leader["node-id"]} leads in term ${leader.term}`);
+    }
+    if (leader?.module) this.#reportChange("module", "good", `${moduleName(leader.module)} is active`);
+    this.#reportChange("verdict", tone, title);
   }
 
   /**
@@ -96,7 +101,7 @@ export class Recorder {
    * @param {Tone} tone
    * @param {string} text
    */
-  #state(subject, tone, text) {
+  #reportChange(subject, tone, text) {
     const before = this.#statements.get(subject);
     this.#statements.set(subject, text);
     if (before !== undefined && before !== text) this.#add(tone, text);
@@ -117,7 +122,7 @@ export class Recorder {
   async measure(cluster) {
     const latest = new Map();
     /** @type {Map<string, Series[]>} The growth per second of all series, for each node. */
-    const growth = new Map();
+    const ratesByNode = new Map();
     /** @type {Series[]} The growth of the series of functions since the last sample. */
     const calls = [];
     /** @param {{ id: string }} node */
@@ -131,7 +136,8 @@ export class Recorder {
       // A restart resets the counters, so the difference would mean nothing.
       const hasRestarted = this.gauge(id, START_TIME) !== sum(now.metrics.values(), START_TIME);
       if (hasRestarted) return;
-      growth.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
+      ratesByNode.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
+      // With one second as the divisor, the rates are the plain differences.
       const differences = rates(now.metrics, before.metrics, 1);
       calls.push(...differences.filter((series) => series.value > 0 && isOfFunction(series)));
     };
@@ -139,12 +145,13 @@ export class Recorder {
     this.#latest = latest;
     const time = Date.now();
     this.#recent = this.#recent.filter((sample) => sample.time > time - RECENT_MS);
-    if (growth.size > 0 && this.#measuredAt !== null) {
+    if (ratesByNode.size > 0 && this.#measuredAt !== null) {
       this.#recent.push({ time, seconds: (time - this.#measuredAt) / 1000, growth: calls });
     }
     this.#measuredAt = time;
+    // Samples from the future are dropped too. They exist if the clock was set back.
     this.samples = this.samples.filter((sample) => sample.time > time - KEPT_MS && sample.time < time);
-    this.samples.push({ time, tone: verdictOf(cluster).tone, charts: chartValues(cluster, growth) });
+    this.samples.push({ time, tone: verdictOf(cluster).tone, charts: chartValues(cluster, ratesByNode) });
   }
 }
 
@@ -153,13 +160,13 @@ const isOfFunction = ({ name }) => name.startsWith("quorate_function_");
 
 /**
  * @param {Cluster} cluster
- * @param {Map<string, Series[]>} growth The rates of each node.
+ * @param {Map<string, Series[]>} ratesByNode
  * @returns {Record<string, Values>}
  */
-function chartValues(cluster, growth) {
-  const all = [...growth.values()].flat();
+function chartValues(cluster, ratesByNode) {
+  const all = [...ratesByNode.values()].flat();
   /** @type {(name: string, filter: Filter) => number | null} */
-  const rate = (name, filter) => (growth.size === 0 ? null : (sum(all, name, filter) ?? 0));
+  const rate = (name, filter) => (ratesByNode.size === 0 ? null : (sum(all, name, filter) ?? 0));
   /** @param {Filter} filter */
   const requests = (filter) => rate("quorate_client_requests_total", filter);
   /** @param {string} kind */
@@ -183,7 +190,9 @@ function chartValues(cluster, growth) {
     },
     commands: latency("command"),
     queries: latency("query"),
-    disk: byNode(({ id }) => quantile(0.99, growth.get(id) ?? [], "quorate_disk_log_fsync_duration_seconds")),
+    disk: byNode(({ id }) =>
+      quantile(0.99, ratesByNode.get(id) ?? [], "quorate_disk_log_fsync_duration_seconds"),
+    ),
     behind: byNode(({ status }) => status && cluster.behind(status)),
   };
 }

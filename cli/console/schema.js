@@ -1,15 +1,16 @@
 // Reads the schema of a module: its commands and queries, their fields and their results.
+// The schema is JSON Schema. A variant is one alternative of a payload type, such as the command `add`.
 
 /** @import { CallKind, Schema, Type } from "./types.js" */
 
-/** Types can contain themselves. */
+/** Limits the recursion, because types can contain themselves. */
 const DEPTH_MAX = 8;
 
 /**
  * @typedef {object} Variant
  * @property {string} name
  * @property {string} description
- * @property {string} [returns]
+ * @property {string} [returns] The name of the variant with which the module replies.
  * @property {Type | null} content Null if the name is the whole payload.
  * @property {boolean} isWrapped The payload is `{ name: content }`, and not only the content.
  */
@@ -27,6 +28,9 @@ export function resolve(schema, type, depth = 0) {
 }
 
 /**
+ * Lists the variants of a payload. A response is the reply to a command, and an answer is the reply to a query.
+ * A variant is a bare name (`"reset"`), a wrapped value (`{"add": 5}`), or an object, which may have a tag
+ * (`{"type": "add", "n": 5}`).
  * @param {Schema} schema
  * @param {CallKind | "response" | "answer"} kind
  * @returns {Variant[]}
@@ -42,7 +46,8 @@ export function variants(schema, kind) {
       return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
     const properties = Object.entries(choice.properties ?? {});
     const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
-    if (choices && properties.length === 1 && tag === undefined) {
+    const isWrapped = choices && properties.length === 1 && tag === undefined;
+    if (isWrapped) {
       const [[name, content]] = properties;
       return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];
     }
@@ -67,7 +72,7 @@ export function fieldNames({ properties = {}, required = [] }, first = []) {
 /**
  * Returns a small value of a type.
  * @param {Schema} schema
- * @param {Type | undefined} written
+ * @param {Type | undefined} written The type as the schema has it, which may be a reference.
  * @returns {unknown}
  */
 export function example(schema, written, depth = 0) {
@@ -88,7 +93,8 @@ export function example(schema, written, depth = 0) {
 }
 
 /**
- * Writes a type as in TypeScript. Only the outermost named type is written out.
+ * Writes a type as in TypeScript, such as `{ id: integer, owner?: User }`. A named type shows its fields only at
+ * `depth` 0, and otherwise its name.
  * @param {Schema} schema
  * @param {Type | undefined} written
  * @returns {string}
@@ -115,7 +121,8 @@ export function typeText(schema, written, depth = 0) {
 }
 
 /**
- * Returns the type of the result of a command or query.
+ * Returns the type of the result of a command or query. If the variant names the variant of its reply, that is the
+ * type. Otherwise look in `schema.results`, and lastly take the type of all replies.
  * @param {Schema} schema
  * @param {CallKind} kind
  * @param {Variant} [variant]

@@ -10,12 +10,20 @@ export interface Report {
   "service-flags"?: string;
   leader?: string;
   problems: string[];
+  /**
+   * Messages to other clusters that are stuck, or that this cluster is not the partition that `services.toml` says.
+   * Null if the leader could not be asked.
+   */
   "service-problems": string[] | null;
+  /** Remarks that do not make the cluster unhealthy. */
   notes: string[];
+  /** The verdict on the backup, and the lines of text that explain it. */
   backup: { ok: boolean; lines: string[]; archives: unknown[] };
+  /** The status of each node, or the reason why it has not answered. */
   nodes: ((Status | { "node-id": string; client: string; error: string }) & { problems: string[] })[];
 }
 
+/** The status that one node reports about itself. */
 export interface Status {
   "node-id": string;
   name: string;
@@ -23,6 +31,7 @@ export interface Status {
   role: string;
   leader: string | null;
   health?: { problem?: string; voters: number; "voters-answering": number };
+  /** An operator keeps this node from leading. */
   drained?: boolean;
   term: string;
   "committed-index": string;
@@ -32,10 +41,13 @@ export interface Status {
   members: Member[];
   "uptime-seconds": number;
   version: string;
+  /** The git commit of the binary. */
   commit?: string;
+  /** A warning about the disk. */
   disk?: string;
 }
 
+/** A node and its three addresses. */
 export interface Member {
   id: string;
   raft: string;
@@ -49,65 +61,97 @@ export interface ModuleName {
   hash: string;
 }
 
+/** The log entry that made a module active. */
 export interface Activation extends ModuleName {
   index: string;
   time: string;
   "state-version": number;
+  /** The code is still stored, so the module can be activated again. */
   kept: boolean;
 }
 
+/** The modules of the cluster. `active` and `previous` are hashes. */
 export interface ModuleOverview {
   active: string | null;
   previous: string | null;
+  /** The running migration to the module `hash`. `step` is its next step, and `steps` an estimate of all. */
   migration?: { hash: string; step: number; undoing: boolean; steps?: number };
+  /** The running check of the data for the module `hash`. `done` and `total` count the work of the current stage. */
   check?: { hash: string; stage: string; done: string; total: string | null };
   background?: TableActivity[];
+  /** Oldest first. */
   history: Activation[];
+  /** Failed activations. */
   refused: { index: string; hash: string; message: string }[];
 }
 
+/** The work that a table of the module does in the background, while commands run. */
 export interface TableActivity {
   table: string;
   work: {
+    /** Rows are converted from the version `oldest` to `newest`. */
     oldest: number;
     newest: number;
+    /** The names of the indexes that are being filled. */
     filling: string[];
+    /** `done` and `total` count rows. */
     done: number;
     total: number;
+    /** The work is stuck. The module's log says why. */
     failing: boolean;
   } | null;
+  /** Rows that have the same field in the unique index with the name `index`. */
   duplicates: { index: string; rows: string[] }[];
 }
 
+/** The result of letting a new module read the stored data. */
 export interface DataCheck {
+  /** The number of values that the module has decoded. */
   values: string;
   error?: string;
+  /** Collections that the module does not list, and whose values were therefore not decoded. */
   unlisted: string[];
+  /** Advice about `error`. */
   hint?: string;
+  /** Data that the module would lose or reinterpret. `place` is a field path, such as `cards.remark`. */
   changes?: { place: string; text: string; remedy: string }[];
   warnings?: string[];
+  /** False if the check has ended before it had read all values. */
   complete: boolean;
 }
 
+/** The result of the check before an activation. */
 export interface ModuleCheck {
+  /** Changes of the schema at the field path `place`. With the impact "breaks" or "may-break", clients are at risk. */
   changes: { impact: string; place: string; text: string }[];
   data: DataCheck | null;
+  /** The time for which commands will wait, and the number of steps of the activation. */
   pause?: { milliseconds: number; steps: number };
 }
 
+/** A command or query that two modules answer differently. */
 export interface Difference {
+  /** Names the command or query. */
   to: string;
+  /** The answer of the active module. */
   was: string;
+  /** The answer of the new module. */
   would: string;
 }
 
+/** The part of a dry run that runs recent calls with the active module (`was`) and the new one (`would`). */
 export interface Replay {
+  /** The number of commands since the leader last flushed its data. They were replayed in their order. */
   commands: number;
+  /** The number of older commands, which were repeated on the newest state. */
   repeated: number;
   queries: number;
+  /** The reason why some commands since the flush were left out. */
   "stopped-because"?: string;
+  /** The number of answers that differ. `differences` has the first of them. */
   differing: number;
   differences: Difference[];
+  /** The number of answers that only have new fields. `extensions` has the first of them. */
   extended?: number;
   extensions?: Difference[];
   "fuel-was": string;
@@ -116,6 +160,7 @@ export interface Replay {
   "traps-would": number;
 }
 
+/** The part of a dry run that tries the migration on a copy of the data. */
 export interface Migration {
   outcome: string;
   milliseconds: number;
@@ -126,11 +171,15 @@ export interface Migration {
   "bytes-after": string | null;
 }
 
+/** The report of a dry run. The inherited fields name the new module. */
 export interface DryRun extends ModuleName {
   "state-version": number;
+  /** The size of the new module. */
   bytes: number;
+  /** The hash of the active module. */
   active: string | null;
   "active-version": string | null;
+  /** The effect of the activation on the data. pages/dry-run.js lists the values. */
   transition: string;
   migration: Migration | null;
   "data-check"?: DataCheck | null;
@@ -139,35 +188,47 @@ export interface DryRun extends ModuleName {
 
 export interface Session {
   id: string;
+  /** The names and values that the client gave when it created the session. */
   capabilities: Record<string, string>;
   "timeout-ms": number;
+  /** Grows with each connection of the client. */
   generation: string;
+  /** The id of the client's last command. */
   "last-executed": string;
+  /** The size of the responses that the cluster keeps for repeated commands. */
   "cached-bytes": number;
+  /** The number of messages from the module that the client has not acknowledged. */
   "pending-requests": number;
   "created-at": string;
+  /** The connection of the client, with its address in `remote`. Known only to the leader. */
   live?: { remote: string | null; "expires-in-ms": number; "commands-in-flight": number };
 }
 
+/** A line that a module has logged, or a panic or trap. */
 export interface LogLine {
   number: string;
   time: string;
   module: string;
+  /** `INDEX:POSITION`: the entry of the Raft log, and the operation within it. Absent for queries. */
   entry?: string;
   kind: string;
   level?: string;
   text: string;
   file?: string;
   line?: number;
+  /** The WebAssembly export that was running. */
   export?: string;
   backtrace?: string[];
   fuel?: number;
   "fuel-max"?: number;
 }
 
+/** The public keys that the cluster admits. */
 export interface Access {
+  /** `from` is "cluster" for a key of the replicated list, and "file" for a key of the node's file `clients`. */
   keys: { name: string; "public-key": string; rights: string; from: string; "added-by": string | null }[];
   revoked: { name: string }[];
+  /** This node admits only the keys of its file, whatever `keys` and `revoked` say. */
   "file-only": boolean;
 }
 
@@ -183,25 +244,32 @@ export interface Limit {
 export interface DataSource {
   "node-id": string;
   index: string;
+  /** No majority has confirmed that this state is current. */
   stale: boolean;
 }
 
 export interface Collections extends DataSource {
+  /** False if the search has ended early, so that there may be other collections. */
   complete: boolean;
+  /** `more` says that the collection has more keys than were counted. */
   collections: { name: string; keys: number; more?: boolean }[];
 }
 
+/** A key and value of the module's data. */
 export interface Entry {
   collection: string;
   key: string;
+  /** The form in which `value` shows the stored bytes: "json", "text" or "hex". */
   format: string;
   value: string;
   bytes: number;
+  /** `value` is only the start of the stored value. */
   cut?: boolean;
 }
 
 export interface Entries extends DataSource {
   entries: Entry[];
+  /** The parameter `after` for the next page. Absent on the last page. */
   next?: string;
 }
 
@@ -220,14 +288,16 @@ export interface Type {
   required?: string[];
   items?: Type;
   prefixItems?: Type[];
+  /** In a command or query: the name of the response or answer to it. */
   "x-returns"?: string;
 }
 
 export type CallKind = "command" | "query";
 
-/** The schema of a module. */
+/** The schema of a module. A command has a *response*, and a query has an *answer*. */
 export interface Schema extends Partial<Record<CallKind | "response" | "answer", Type>> {
   $defs?: Record<string, Type>;
+  /** The result of each command and query, by its name. */
   results?: Partial<Record<CallKind, Record<string, Type>>>;
   errors?: { name: string; code: number; description?: string; fields?: Type }[];
 }

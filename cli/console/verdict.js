@@ -1,4 +1,4 @@
-// The verdict on health, at the top of each page. It is that of `quorate cluster status`.
+// The verdict on health, at the top of each page. It is the same as that of `quorate cluster status`.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
@@ -6,7 +6,7 @@
 import { create, list, prose, soft } from "./elements.js";
 import { duration, plural } from "./format.js";
 
-/** @typedef {{ tone: Tone, title: string, summary: string, lines: string[] }} Verdict */
+/** @typedef {{ tone: Tone, title: string, summary: string, lines: string[] }} Verdict `tone` is its colour. */
 
 /**
  * @param {Cluster} cluster
@@ -27,7 +27,7 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
     const summary = "No leader answers the console. Without a leader, commands and queries fail.";
     return { tone: "bad", title: "The cluster is unhealthy: no leader", summary, lines };
   }
-  const summary = reserve(leader, report.healthy);
+  const summary = describeFaultTolerance(leader, report.healthy);
   if (!report.healthy) return { tone: "warning", title: "The cluster is unhealthy", summary, lines };
   if (serviceProblems.length > 0) {
     return { tone: "warning", title: "The service has a problem", summary, lines };
@@ -41,7 +41,7 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
  * @param {Status} leader
  * @param {boolean} isHealthy
  */
-function reserve({ "node-id": id, health }, isHealthy) {
+function describeFaultTolerance({ "node-id": id, health }, isHealthy) {
   if (!health) return `Node ${id} leads.`;
   const { voters, "voters-answering": answering } = health;
   const spare = answering - (Math.floor(voters / 2) + 1);

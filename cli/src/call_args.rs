@@ -27,10 +27,11 @@ pub(crate) struct CallArgs {
     pub(crate) session: Option<String>,
 }
 
-/// A call as the user has written it. One that begins with a name needs the module's schema to become JSON.
+/// A command or query as the user has written it.
 #[derive(Debug, Clone)]
 pub(crate) enum WrittenCall {
     Payload(UserPayload),
+    /// The words of a call such as `set key=a value=1`. They need the module's schema to become JSON.
     ByName(Vec<String>),
 }
 
@@ -76,6 +77,9 @@ impl WrittenCall {
     }
 
     /// Returns the cluster that the partition key of the call leads to.
+    ///
+    /// With several partitions, a call by name must be turned into JSON to find its key. This JSON then replaces
+    /// `self`, so that sending the call does not build it again.
     pub(crate) async fn route<'a>(
         &mut self,
         kind: CallKind,
@@ -103,7 +107,7 @@ impl WrittenCall {
     }
 }
 
-/// Warns of a time that seems to have the wrong unit.
+/// Turns the words of a call into JSON. Warns of a time that seems to have the wrong unit.
 fn payload_by_name(schema: &Schema, kind: CallKind, arguments: &[String]) -> Result<UserPayload> {
     let json = by_name::to_json(schema, kind, arguments)?;
     if kind == CallKind::Command

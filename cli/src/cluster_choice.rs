@@ -1,4 +1,9 @@
 //! Turns the global flags into the clusters that a command works on. docs/reference/services.md has the rules.
+//!
+//! A *service* is one module in one or more clusters, its *partitions*. The *file of services* (`services.toml`) has
+//! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`.
+//!
+//! `--service` chooses clusters that are *listed* in this file. `--endpoints` and `--via` choose an *unlisted* one.
 
 use std::path::Path;
 
@@ -11,7 +16,8 @@ use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::services::{Partition, Service, Services};
 
-/// Where the options have their values from. A flag overrides a variable, which overrides a default.
+/// Says where each option has got its value. A source that overrides another one compares as greater:
+/// unset (`None`) < default < environment variable < flag.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
     endpoints: Option<ValueSource>,
@@ -40,7 +46,7 @@ pub(crate) struct ListedCluster {
 
 impl ListedCluster {
     /// Returns the cluster. If it is one of several partitions, an error says which one.
-    fn into_named(self) -> Result<Cluster> {
+    fn into_cluster(self) -> Result<Cluster> {
         match self.cluster {
             Err(error) if self.place.count > 1 => Err(error.about(&self.place.to_string())),
             cluster => cluster,
@@ -58,13 +64,14 @@ impl GlobalArgs {
             let text = format!("{name} has {count} partitions, and this command works on one");
             return Err(CliError::input(text).hint(format!("add --partition N, from 1 to {count}")));
         }
-        self.listed(&service, self.partition.unwrap_or(1), &mut Identities::default()).cluster
+        let number = self.partition.unwrap_or(1);
+        self.listed_cluster(&service, number, &mut Identities::default()).cluster
     }
 
     /// Returns all partitions of the service, unless `--partition` names one. Without a service, there is one cluster.
     pub(crate) fn partitions(&self) -> Result<Partitions> {
         let clusters = match self.listed_partitions()? {
-            Some(partitions) => partitions.into_iter().map(ListedCluster::into_named).collect(),
+            Some(partitions) => partitions.into_iter().map(ListedCluster::into_cluster).collect(),
             None => vec![Ok(self.unlisted_cluster()?)],
         };
         Ok(Partitions::new(clusters))
@@ -78,32 +85,34 @@ impl GlobalArgs {
             None => 1..=service.count(),
         };
         let mut identities = Identities::default();
-        Ok(Some(numbers.map(|number| self.listed(&service, number, &mut identities)).collect()))
+        let clusters = numbers.map(|number| self.listed_cluster(&service, number, &mut identities));
+        Ok(Some(clusters.collect()))
     }
 
     /// Returns every partition of every service in the file, whatever `--service` chooses.
     pub(crate) fn all_clusters(&self) -> Result<Vec<ListedCluster>> {
-        self.refuse_tunnel()?;
+        self.refuse_via()?;
         let mut identities = Identities::default();
         let mut clusters = Vec::new();
         for service in &Services::read(self)?.services {
             for number in 1..=service.count() {
-                clusters.push(self.listed(service, number, &mut identities));
+                clusters.push(self.listed_cluster(service, number, &mut identities));
             }
         }
         Ok(clusters)
     }
 
-    /// Returns false if only the default endpoint would lead to a cluster.
+    /// Returns true if the user has chosen a cluster, so that the default endpoint does not apply.
     pub(crate) fn names_a_cluster(&self) -> bool {
         let has_endpoints = self.sources.endpoints > Some(ValueSource::DefaultValue);
         has_endpoints || self.service.is_some() || self.via.is_some()
     }
 
-    /// Reads the service that `--service` names, and checks that it has the partition of `--partition`.
-    pub(crate) fn chosen_service(&self) -> Result<Option<Service>> {
+    /// Returns the name of the chosen service. If endpoints are chosen too, the stronger source decides: for example,
+    /// `--endpoints` overrides `QUORATE_SERVICE`. Two equal sources are an error.
+    fn chosen_service_name(&self) -> Result<Option<&str>> {
         let is_overridden = self.sources.service < self.sources.endpoints;
-        let name = match &self.service {
+        let name = match self.service.as_deref() {
             Some(name) if !is_overridden => name,
             _ if self.partition.is_some() => {
                 return Err(CliError::input("--partition needs --service, and no --endpoints"));
@@ -116,6 +125,12 @@ impl GlobalArgs {
                  QUORATE_SERVICE and QUORATE_ENDPOINTS",
             ));
         }
+        Ok(Some(name))
+    }
+
+    /// Reads the chosen service from the file, and checks that it has the partition of `--partition`.
+    pub(crate) fn chosen_service(&self) -> Result<Option<Service>> {
+        let Some(name) = self.chosen_service_name()? else { return Ok(None) };
         let service = Services::read(self)?.get(name)?.clone();
         let count = service.count();
         if self.partition.is_some_and(|number| number > count) {
@@ -123,7 +138,7 @@ impl GlobalArgs {
                 "--partition must be from 1 to {count} for {name}"
             )));
         }
-        self.refuse_tunnel()?;
+        self.refuse_via()?;
         Ok(Some(service))
     }
 
@@ -136,7 +151,12 @@ impl GlobalArgs {
     }
 
     /// Returns the partition of `service` that has this number, from 1.
-    fn listed(&self, service: &Service, number: u32, identities: &mut Identities) -> ListedCluster {
+    fn listed_cluster(
+        &self,
+        service: &Service,
+        number: u32,
+        identities: &mut Identities,
+    ) -> ListedCluster {
         let place = service.place(number);
         let addresses = service.partitions[number as usize - 1].clone();
         let cluster = identities.read(self.identity_for(&addresses)).map(|identity| {
@@ -147,7 +167,7 @@ impl GlobalArgs {
         ListedCluster { place, addresses, cluster }
     }
 
-    /// The flag overrides the identity in the file, and the variable serves the clusters that have none there.
+    /// `--identity` overrides the identity in the file. `QUORATE_IDENTITY` applies only if the file names none.
     fn identity_for<'a>(&'a self, partition: &'a Partition) -> Option<&'a Path> {
         let is_flag = self.sources.identity == Some(ValueSource::CommandLine);
         match &partition.identity {
@@ -156,8 +176,8 @@ impl GlobalArgs {
         }
     }
 
-    /// Refuses `--via`, whose single cluster would answer instead of all others.
-    fn refuse_tunnel(&self) -> Result<()> {
+    /// Refuses `--via` for listed clusters. It leads to one node, whose cluster would answer for every partition.
+    fn refuse_via(&self) -> Result<()> {
         if self.via.is_none() {
             return Ok(());
         }
@@ -232,7 +252,8 @@ mod tests {
         assert_eq!(identities("--service bank"), listed);
         assert_eq!(identities("--service bank --identity mine"), [Path::new("mine"); 2]);
 
-        // The identities of the bank do not exist, which concerns no other service.
+        // The bank's identities do not exist on disk. That makes its clusters fail, but not those of other services.
+        // `all` is sorted by service: the bank's partitions are at 0 and 1, and billing is at 2.
         let all = options(&directory, "--service bank").all_clusters().unwrap();
         assert!(all[0].cluster.is_err());
         let bank = options(&directory, "--service bank").partitions().unwrap();

@@ -70,6 +70,7 @@ pub(crate) enum Command {
     /// Deprecated: use `quorate stream watch key=KEY`
     #[command(hide = true)]
     Watch(compat::WatchArgs),
+    // `quorate repair skip INDEX:POSITION` of release 0.1.0. Only `parse_line` creates this variant.
     #[command(skip)]
     OldSkip(compat::OldSkipArgs),
     /// Run jobs of the module, until Ctrl-C or SIGTERM

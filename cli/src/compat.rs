@@ -20,9 +20,10 @@ use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::output::{print, print_json};
 
+// The JSON of `quorate module show` also has this field under its old name.
 write_old_names!(ModuleDetails, "active" was "in-force");
 
-/// Returns the error that has replaced an old one.
+/// Returns the current name of an error that had this name in an old release.
 pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
     match name {
         "module-migration-given-up" => Some(Slug::ModuleMigrationAborted),
@@ -32,8 +33,9 @@ pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
     }
 }
 
-/// Extends `log.filter`: a level for the crate `quorate_host` also applies to the crates that were
-/// split from it. Directives for these crates come later, and so win.
+/// Extends the configuration key `log.filter`. The crate `quorate_host` was split, so `quorate_host=debug` becomes
+/// `quorate_node=debug,quorate_gateway=debug` and so on. The user's own directives stay at the end, where they override
+/// the added ones.
 pub(crate) fn log_filter(filter: &str) -> String {
     let levels = filter.split(',').filter_map(|part| part.trim().strip_prefix("quorate_host="));
     let mut added = String::new();
@@ -70,6 +72,7 @@ pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result {
     cluster.naming_errors(streaming).await
 }
 
+/// Prints one change of the watched key. The module sends it as a *request*: a numbered message to its client.
 fn print_notification(
     request: &ServerRequest,
     notification: &RawValue,
@@ -151,13 +154,17 @@ fn parse_operation(text: &str) -> Result<OperationInLog, &'static str> {
     Ok(OperationInLog { index, position })
 }
 
+/// Parses a command line that the current parser has refused. Only `quorate repair skip INDEX:POSITION` needs this.
 pub(crate) fn parse_old_line(words: &[OsString]) -> Option<(GlobalArgs, OldSkipArgs)> {
     let OldCli { options, command } = OldCli::try_parse_from(words).ok()?;
     let OldCommand::Repair(OldRepairCommand::Skip(args)) = command;
     Some((options, args))
 }
 
-/// `quorate repair skip INDEX:POSITION`. A node that panics exits, so no request can reach it.
+/// Runs the old form `quorate repair skip INDEX:POSITION`, which skips an operation of the log at which nodes panic.
+///
+/// Without `--data-dir`, this command asked the running nodes. Now a node exits when it panics, so that case only
+/// tells the user what to run instead.
 pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result {
     let OperationInLog { index, position } = args.operation;
     let whole = args.whole;
@@ -173,10 +180,11 @@ pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Res
     skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
 }
 
-/// A job of the module work-queue of 0.1.0. A cluster runs that module until it gets another one.
+/// A job of the module work-queue of 0.1.0. An upgraded cluster still runs that module, until a new one is deployed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct OldJob {
+    /// The id of the job, which the current module has as a number.
     job: String,
     attempt: u32,
     capability: String,
@@ -186,9 +194,9 @@ pub(crate) struct OldJob {
 }
 
 impl OldJob {
-    /// A command that the old module accepts, and no other.
+    /// A command that only the old module can encode. `quorate work` recognises the old module by it.
     pub(crate) const PROBE: &str = r#"{"progress":{"job":"1","attempt":1}}"#;
-    /// Response if another worker has the job.
+    /// The old module's response to a report about a job that this worker no longer has.
     pub(crate) const LATE: &[u8] = br#""late""#;
 
     pub(crate) fn parse(request: &[u8]) -> Option<Self> {
@@ -207,14 +215,14 @@ impl OldJob {
         })
     }
 
-    /// Adds the id and the attempt to the fields of a command or report, in their old form.
+    /// Adds the fields `job` and `attempt` to a JSON object, as release 0.1.0 wrote them in commands and in its output.
     pub(crate) fn identify(&self, mut fields: Value) -> Value {
         fields["job"] = self.job.as_str().into();
         fields["attempt"] = self.attempt.into();
         fields
     }
 
-    /// Translates a command for the current module.
+    /// Translates a worker's report (`done`, `failed` or `renew`) into the command that the old module understands.
     pub(crate) fn command(&self, name: &str, fields: Value) -> Value {
         let name = if name == "renew" { "progress" } else { name };
         json!({ name: self.identify(fields) })

@@ -1,14 +1,15 @@
 //! Finds out from a module's manifest which library it was built with, and warns if that library has known bugs.
 //!
-//! Each project has its own copy of the library, so installing a new `quorate` does not fix them.
+//! The *library* is the SDK for modules, in Rust or TypeScript. Each project has its own copy of it, so installing a
+//! new `quorate` does not fix those bugs.
 
 use std::sync::Once;
 
 use cargo_metadata::semver::Version;
 use serde::Deserialize;
 
-/// A release that corrects wrong results, with their symptoms in each library. The string is empty for a library that
-/// did not have the bugs.
+/// A release that fixes bugs which gave wrong results. `rust` and `typescript` describe the symptoms in each library,
+/// and are empty for a library that did not have the bugs.
 struct Correction {
     release: Version,
     rust: &'static str,
@@ -31,7 +32,8 @@ static CORRECTIONS: [Correction; 2] = [
     },
 ];
 
-/// The warnings for a project that has a current library, but has not chosen whether it is strict.
+/// The warnings for a project that has a current library, but has not chosen whether it is *strict*, that is,
+/// whether it refuses unknown fields.
 const NOT_STRICT_RUST: &str = "\
 warning: the module drops unknown fields within its arguments, and reads null as absence
   hint: to end this, add default = [\"quorate-guest/strict\"] to [features] in Cargo.toml";
@@ -39,10 +41,11 @@ const NOT_STRICT_TYPESCRIPT: &str = "\
 warning: the module drops the unknown fields of rows and arguments, and only logs that
   hint: to refuse them, add \"quorate\": { \"strict\": true } to package.json";
 
-/// The first release with a library for TypeScript. That library does not name its release.
+/// The first release with a library for TypeScript. It is assumed if such a library does not name its release.
 pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
 
-/// Projects with the library of this release or a later one expect dates in their generated clients.
+/// Projects with the library of this release or a later one expect timestamps as date objects in their generated
+/// clients, and not as numbers.
 const FIRST_WITH_DATES: Version = Version::new(0, 1, 3);
 
 /// The fields of a module's manifest that describe its library.
@@ -83,7 +86,8 @@ pub(crate) fn warn_if_outdated(code: &[u8]) {
     }
 }
 
-/// Returns `None` if the library is current and strictness was chosen, or if the library is not one of Quorate's.
+/// Returns a warning about the known bugs of the library. If there are none, warns if the project has not chosen
+/// whether it is strict. A library that is not one of Quorate's gets no warning.
 fn warning(manifest: &[u8]) -> Option<String> {
     let Manifest { sdk, quickjs, strict } = serde_json::from_slice(manifest).ok()?;
     let is_typescript = quickjs.is_some();

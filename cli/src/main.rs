@@ -1,6 +1,7 @@
 //! The program `quorate`: runs nodes, and controls clusters from the command line.
 //!
-//! Results go to standard output, everything else to standard error.
+//! Results go to standard output, everything else to standard error. Each command has a file in `commands/`, and
+//! `online` runs the async ones.
 
 mod call_args;
 mod cluster_choice;
@@ -32,13 +33,14 @@ use crate::error::Result;
 use crate::online::online;
 use crate::options::GlobalArgs;
 
-/// Nodes often free memory on another thread than the one that allocated it. mimalloc is made for
-/// that.
+/// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // If a shell has started this process for tab completion, this prints the candidates and exits.
     completion::answer_shell();
+    // The build script sets these two variables.
     let commit = env!("QUORATE_COMMIT");
     let rustc = env!("QUORATE_RUSTC");
     BuildInfo { commit, rustc, ..BuildInfo::current() }.set_current();

@@ -16,14 +16,17 @@ use crate::error::{CliError, Exit, Result, Slug};
 
 /// Target directory of modules, inside cargo's own.
 const TARGET_DIR: &str = "quorate";
+/// The library on which modules depend.
 const SDK: &str = "quorate-guest";
+/// Printed if the module compiles, but its build with the feature `schema` fails.
 pub(crate) const NO_SCHEMA: &str = "\
 warning: the module is built, but without a schema; the errors above concern only the schema
   It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
   hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
-/// Name and settings of [`Profile::Quick`]. Without any optimisation, functions have more locals than
-/// nodes admit. Small code is also the quickest for the nodes to compile.
+/// Cargo's name for [`Profile::Quick`].
 const QUICK: &str = "quorate-quick";
+/// Even the quick profile must optimise, because nodes refuse functions with as many locals as unoptimised code has. It
+/// optimises for size, because the nodes compile small code fastest.
 const QUICK_SETTINGS: [&str; 6] = [
     "inherits='release'",
     "opt-level='s'",
@@ -64,7 +67,7 @@ impl CrateArgs {
             Some(project) => format!("the project is in {}", project.display()),
             None => "go to the directory of your module, or create one: quorate new DIR".to_owned(),
         };
-        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text).hint(hint))
+        Err(no_module_crate(text).hint(hint))
     }
 }
 
@@ -78,9 +81,11 @@ pub(crate) fn enclosing_project(dir: &Path) -> Option<PathBuf> {
 fn is_module_project(dir: &Path) -> bool {
     let read = |file| std::fs::read_to_string(dir.join(file)).unwrap_or_default();
     let manifest = read("Cargo.toml");
-    if manifest.contains(SDK) && manifest.contains("cdylib") {
+    let is_rust_module = manifest.contains(SDK) && manifest.contains("cdylib");
+    if is_rust_module {
         return true;
     }
+    // The `tsconfig.json` of a module in TypeScript maps the import "quorate" to the library.
     dir.join("package.json").is_file() && read("tsconfig.json").contains("\"quorate\"")
 }
 
@@ -99,7 +104,7 @@ pub(crate) struct ModuleCrate {
     toolchain: GuestToolchain,
     is_offline: bool,
     /// Arguments of cargo that turn on overflow checks and debug assertions (`checks.rs`).
-    checks: Vec<&'static str>,
+    check_arguments: Vec<&'static str>,
 }
 
 impl ModuleCrate {
@@ -112,10 +117,11 @@ impl ModuleCrate {
                 CliError::new(Exit::REFUSED, Slug::ToolchainMissing, error.to_string())
                     .hint(error.hint())
             })?;
-        let checks = checks::missing_settings(&metadata);
-        Ok(Self { package, metadata, toolchain, is_offline: args.offline, checks })
+        let check_arguments = checks::missing_settings(&metadata);
+        Ok(Self { package, metadata, toolchain, is_offline: args.offline, check_arguments })
     }
 
+    /// Returns the directory with the crate's `Cargo.toml`.
     pub(crate) fn directory(&self) -> &Path {
         self.package.manifest_path.parent().map_or_else(|| self.workspace(), AsRef::as_ref)
     }
@@ -129,7 +135,8 @@ impl ModuleCrate {
         self.metadata.target_directory.as_std_path()
     }
 
-    /// Returns the feature with which the module can return its schema. `None` without quorate-guest.
+    /// Returns the cargo feature with which the module can return its schema (the JSON Schema of its payloads).
+    /// `None` if the crate does not depend on quorate-guest.
     pub(crate) fn schema_feature(&self) -> Option<String> {
         let sdk = self.package.dependencies.iter().find(|dependency| dependency.name == SDK)?;
         Some(format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name)))
@@ -140,13 +147,15 @@ impl ModuleCrate {
     pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
         let root = self.workspace();
         let target = self.target().join(TARGET_DIR);
-        let mut cargo =
-            self.toolchain.cargo("rustc", root, &target, &[(root, self.package.name.as_str())]);
+        // Panic messages contain source paths. In these, the name of the package replaces `root`, so that the module is
+        // the same in whichever directory it is built.
+        let remapped_paths = [(root, self.package.name.as_str())];
+        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths);
         // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
-            .args(&self.checks)
+            .args(&self.check_arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
         match profile {
@@ -193,7 +202,7 @@ fn metadata(args: &CrateArgs) -> Result<Metadata> {
     command.exec().map_err(|error| match error {
         cargo_metadata::Error::CargoMetadata { stderr } => {
             let text = format!("cargo cannot read the crate\n{}", stderr.trim_end());
-            CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
+            no_module_crate(text)
         }
         other => {
             let text = format!("cannot run cargo: {other}");
@@ -205,21 +214,23 @@ fn metadata(args: &CrateArgs) -> Result<Metadata> {
 
 /// Finds the package that `--package` names, or the package of the directory.
 fn find_package<'a>(metadata: &'a Metadata, args: &CrateArgs) -> Result<&'a Package> {
-    let no_crate = |text: String| CliError::new(Exit::USAGE, Slug::NoModuleCrate, text);
     let packages = metadata.workspace_packages();
     let manifest = args.dir.join("Cargo.toml").canonicalize().ok();
     let package = packages.iter().find(|package| match &args.package {
         Some(name) => package.name == name.as_str(),
         None => package.manifest_path.as_std_path().canonicalize().ok() == manifest,
     });
-    if let Some(package) = package {
-        if is_module(package) {
-            return Ok(package);
-        }
+    let Some(package) = package else { return Err(package_not_found(&packages, args)) };
+    if !is_module(package) {
         let text = format!("the crate {} has no library of the type cdylib", package.name);
-        return Err(no_crate(text)
+        return Err(no_module_crate(text)
             .hint("add to its Cargo.toml\n[lib]\ncrate-type = [\"cdylib\", \"rlib\"]"));
     }
+    Ok(package)
+}
+
+/// Returns an error that lists those of the workspace's `packages` that are modules.
+fn package_not_found(packages: &[&Package], args: &CrateArgs) -> CliError {
     let dir = args.dir.display();
     let text = match &args.package {
         Some(name) => format!("{dir} has no crate {name}"),
@@ -227,10 +238,14 @@ fn find_package<'a>(metadata: &'a Metadata, args: &CrateArgs) -> Result<&'a Pack
     };
     let modules = packages.iter().filter(|package| is_module(package));
     let modules: Vec<&str> = modules.map(|package| package.name.as_str()).collect();
-    Err(no_crate(text).hint(match modules[..] {
+    no_module_crate(text).hint(match modules[..] {
         [] => "no crate in it has a library of the type cdylib".to_owned(),
         _ => format!("choose a crate with --package: {}", modules.join(", ")),
-    }))
+    })
+}
+
+fn no_module_crate(text: String) -> CliError {
+    CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
 }
 
 fn is_module(package: &Package) -> bool {

@@ -1,4 +1,4 @@
-//! Compiled modules on this machine.
+//! Reads and writes the `.wasm` files of compiled modules.
 
 pub(crate) mod admission;
 pub(crate) mod schema;
@@ -9,7 +9,7 @@ use std::{fs, io};
 use crate::error::{CliError, Result};
 use crate::terminal::input::read_file;
 
-/// Twice the length that any cluster accepts.
+/// 64 MiB: twice the size of the largest module that any cluster accepts.
 const MODULE_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>> {

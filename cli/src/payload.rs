@@ -36,7 +36,7 @@ impl PayloadArgs {
     }
 }
 
-/// Wraps a vector: clap takes a plain `Vec` for an option that may be repeated.
+/// Wraps a vector, because clap would treat a plain `Vec` as an option that may be repeated.
 #[derive(Debug, Clone)]
 pub(crate) struct HexBytes(pub(crate) Vec<u8>);
 
@@ -46,8 +46,8 @@ fn parse_hex(text: &str) -> Result<HexBytes, String> {
 }
 
 impl PayloadArgs {
-    /// Reads the payload that the arguments give. Returns `None` if they begin with a name: the
-    /// schema of the module is then necessary.
+    /// Reads the payload that the arguments give. Returns `None` if there are none, or if they begin with a
+    /// name such as `set`. The caller then needs the schema of the module ([`by_name`]).
     pub(crate) fn read(&self) -> Result<Option<UserPayload>> {
         if let Some(bytes) = &self.hex {
             return Ok(Some(UserPayload::Bytes(bytes.0.clone())));
@@ -55,33 +55,37 @@ impl PayloadArgs {
         if let Some(path) = &self.file {
             return read_file(path, INPUT_BYTES_MAX).map(UserPayload::Bytes).map(Some);
         }
-        let json = match &self.arguments[..] {
-            arguments if begin_with_name(arguments) => return Ok(None),
-            [json] => json,
+        match &self.arguments[..] {
+            arguments if begin_with_name(arguments) => Ok(None),
+            [argument] => read_json(argument).map(Some),
             [_, second, ..] => {
                 let text = format!("one JSON payload is enough, but there is also `{second}`");
-                return Err(CliError::input(text).hint("quote JSON for the shell, with '...'"));
+                Err(CliError::input(text).hint("quote JSON for the shell, with '...'"))
             }
-            [] => return Ok(None),
-        };
-        let path = if json == "-" { Some(json.as_str()) } else { json.strip_prefix('@') };
-        let (text, name) = match path.map(Path::new) {
-            Some(path) => (read_text(path, INPUT_BYTES_MAX)?, input::name(path)),
-            None => (json.to_owned(), "the argument".to_owned()),
-        };
-        serde_json::from_str(&text).map(UserPayload::Json).map(Some).map_err(|error| {
-            let error = CliError::input(format!("{name} is not JSON: {error}"));
-            if path.is_some() {
-                return error;
-            }
-            error.hint(
-                "quote JSON for the shell: quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'",
-            )
-        })
+            [] => Ok(None),
+        }
     }
 }
 
-/// Reads an argument for a module: text, or the bytes of a file after `@`.
+/// Reads a payload in JSON. `-` is standard input, `@FILE` is a file, and anything else is the JSON itself.
+fn read_json(argument: &str) -> Result<UserPayload> {
+    let path = if argument == "-" { Some(argument) } else { argument.strip_prefix('@') };
+    let (text, name) = match path.map(Path::new) {
+        Some(path) => (read_text(path, INPUT_BYTES_MAX)?, input::name(path)),
+        None => (argument.to_owned(), "the argument".to_owned()),
+    };
+    serde_json::from_str(&text).map(UserPayload::Json).map_err(|error| {
+        let error = CliError::input(format!("{name} is not JSON: {error}"));
+        if path.is_some() {
+            return error;
+        }
+        error.hint(
+            "quote JSON for the shell: quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'",
+        )
+    })
+}
+
+/// Reads `--argument`, the input of a module's `init` or migration. It is a string, or `@FILE` for the bytes of a file.
 pub(crate) fn read_module_argument(argument: Option<&str>) -> Result<Vec<u8>> {
     let argument = argument.unwrap_or_default();
     match argument.strip_prefix('@') {

@@ -1,5 +1,5 @@
-//! Reads and checks the file of services, which has the addresses of all clusters. docs/reference/services.md describes
-//! the file.
+//! Reads and checks `services.toml`, the *file of services*, which has the addresses of all clusters.
+//! docs/reference/services.md describes the file.
 //!
 //! A *service* is a module that runs on one or more clusters, its *partitions*. `cluster_choice.rs` picks among them.
 
@@ -43,6 +43,7 @@ pub(crate) struct Partition {
     /// Base URLs of the HTTP API.
     #[serde(default)]
     pub(crate) http: Vec<String>,
+    /// The directory with the keys for a secure cluster.
     pub(crate) identity: Option<PathBuf>,
 }
 
@@ -100,7 +101,8 @@ fn default_file() -> Result<PathBuf> {
     if let Some(directory) = user_config_directory() {
         candidates.push(directory.join("quorate").join(FILE_NAME));
     }
-    // A broken link counts as existing. Skipping it could lead to a file that names different clusters.
+    // A broken symbolic link counts as existing, so that reading it fails. Otherwise the next candidate would be used
+    // silently, although it may name different clusters.
     if let Some(file) = candidates.iter().find(|file| file.symlink_metadata().is_ok()) {
         return Ok(file.clone());
     }
@@ -127,7 +129,7 @@ fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> 
     let mut services = Vec::new();
     for (name, table) in file.services {
         check_name(&name)?;
-        let partitions = table.partitions(directory).map_err(|why| format!("{name} {why}"))?;
+        let partitions = table.into_partitions(directory).map_err(|why| format!("{name} {why}"))?;
         services.push(Service { name, partitions });
     }
     check_addresses(&services)?;
@@ -137,6 +139,7 @@ fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> 
 /// Checks the name of a service. The name also becomes a part of paths, and of the names of systemd units.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let invalid = |why: &str| format!("{name:?} is not a valid name for a service: {why}");
+    // A module addresses messages to its own service with this name.
     if name == "self" {
         return Err(invalid("in an outbox, it means the sender"));
     }
@@ -152,8 +155,9 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
 }
 
 impl ServiceTable {
-    /// An error is the rest of a sentence that begins with the name of the service.
-    fn partitions(self, directory: &Path) -> Result<Vec<Partition>, String> {
+    /// Turns either form of the table into a list of partitions. Each gets its own identity or else that of the table,
+    /// with a relative path resolved from `directory`. The caller puts the service's name in front of an error.
+    fn into_partitions(self, directory: &Path) -> Result<Vec<Partition>, String> {
         let mut partitions = match (self.endpoints, self.http, self.partitions) {
             (None, None, Some(partitions)) => partitions,
             (Some(endpoints), http, None) => {
@@ -174,8 +178,9 @@ impl ServiceTable {
     }
 }
 
-/// Checks the addresses of all clusters. None may appear twice: a copied line would make one cluster play two parts.
+/// Checks the addresses of all clusters. None may appear twice: a copied line would list one cluster as two.
 fn check_addresses(services: &[Service]) -> Result<(), String> {
+    // The cluster that has each address so far. A `Place` is a service and a partition, shown as `bank 2 of 4`.
     let mut owners: BTreeMap<String, Place> = BTreeMap::new();
     for service in services {
         for (number, partition) in (1..).zip(&service.partitions) {
@@ -187,7 +192,8 @@ fn check_addresses(services: &[Service]) -> Result<(), String> {
                 return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
             }
             for address in partition.endpoint_list().iter().chain(&partition.http) {
-                match owners.insert(normalize_address(address), place.clone()) {
+                let earlier_owner = owners.insert(normalize_address(address), place.clone());
+                match earlier_owner {
                     Some(other) if other == place => {
                         return Err(format!("{place} has {address} twice"));
                     }
@@ -211,10 +217,12 @@ fn is_http_url(text: &str) -> bool {
 }
 
 impl Service {
+    /// Returns the number of partitions.
     pub(crate) fn count(&self) -> u32 {
         self.partitions.len() as u32
     }
 
+    /// Returns the position of a partition in this service, such as `bank 2 of 4`. Partitions count from 1.
     pub(crate) fn place(&self, partition: u32) -> Place {
         Place { service: self.name.clone(), partition, count: self.count() }
     }

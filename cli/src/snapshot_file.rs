@@ -2,6 +2,9 @@
 //!
 //! A snapshot has all records of the replicated state, sorted by key: first the metadata, then other records of the
 //! host such as sessions, and then the module's data. The file is read forwards only.
+//!
+//! A snapshot that was saved during a migration also has *undo values*: for each key that the migration has changed,
+//! its value from before.
 
 pub(crate) mod problems;
 pub(crate) mod target;
@@ -31,6 +34,7 @@ use crate::terminal::progress::ProgressBar;
 /// An open snapshot. Shows its progress until it is dropped.
 pub(crate) struct SnapshotFile {
     pub(crate) header: SnapshotHeader,
+    /// The size of the file.
     pub(crate) bytes: u64,
     /// The records before the sessions, such as the time and the active module.
     pub(crate) metadata: InMemoryState,
@@ -62,6 +66,7 @@ impl SnapshotFile {
 
         let (mut records, header) = Cursor::open(file).map_err(failed)?;
         let mut metadata = InMemoryState::default();
+        // The metadata ends where the records of sessions begin. The first of those are in the range `profiles`.
         let (first_session_key, _) = keys::profiles();
         while let Some((key, value)) = records.current.take_if(|(key, _)| *key < first_session_key)
         {
@@ -91,7 +96,8 @@ impl SnapshotFile {
         refusal(&self.name, problem)
     }
 
-    /// Moves to the first record that is not before `key`, or to the end.
+    /// Moves `records` to the first key from `key` on, and `undo_values` to the first undo value for such a key.
+    /// With `None`, moves only `records`, to the end of the file.
     fn seek(&mut self, key: Option<&[u8]>) -> Result<()> {
         let failed = |error| unreadable(&self.name, error);
         while self.records.is_before(key) {
@@ -108,7 +114,8 @@ impl SnapshotFile {
     }
 }
 
-/// Shows the data that queries saw. During a migration, an undo value replaces the value of its key.
+/// Shows the module's data as queries saw it. During a migration, that is the data from before the migration. So a scan
+/// merges both cursors, and an undo value replaces the current value of its key.
 impl ModuleData for SnapshotFile {
     type Error = CliError;
 
@@ -122,17 +129,17 @@ impl ModuleData for SnapshotFile {
             let new = self.records.under(&[MODULE_DATA]);
             let old = self.undo_values.as_ref().and_then(|cursor| cursor.under(&undo_prefix));
             let old = old.filter(|(old_key, _)| new.is_none_or(|(new_key, _)| *old_key <= new_key));
-            let (key, answer) = match (old, new) {
+            let (key, next_step) = match (old, new) {
                 (Some((key, undo)), _) => match UndoValue::from_bytes(undo) {
                     Ok(UndoValue(Some(value))) => (key, visit(key, &value)),
-                    // The migration has added this key.
+                    // Skip a key that the migration has added.
                     Ok(UndoValue(None)) => (key, Visit::More),
                     Err(error) => return Err(self.refusal(&error.to_string())),
                 },
                 (None, Some((key, value))) => (key, visit(key, value)),
                 (None, None) => return Ok(()),
             };
-            if answer == Visit::Stop {
+            if next_step == Visit::Stop {
                 return Ok(());
             }
             // The smallest key after this one.
@@ -167,12 +174,12 @@ impl Cursor {
         Ok(())
     }
 
-    /// `None` stands for the end of the file.
+    /// Returns true if the current record comes before `key`. `None` stands for the end of the file.
     fn is_before(&self, key: Option<&[u8]>) -> bool {
         self.current.as_ref().is_some_and(|(current, _)| key.is_none_or(|key| &current[..] < key))
     }
 
-    /// Returns the rest of the key and the value, if the key has this prefix.
+    /// Returns the current record with `prefix` removed from its key, or `None` if the key lacks that prefix.
     fn under(&self, prefix: &[u8]) -> Option<(&[u8], &[u8])> {
         let (key, value) = self.current.as_ref()?;
         Some((key.strip_prefix(prefix)?, value))
@@ -181,11 +188,11 @@ impl Cursor {
 
 /// Opens a regular file, or copies a pipe to a temporary one.
 fn seekable(path: &Path) -> io::Result<File> {
-    if path == Path::new("-") {
-        if io::stdin().is_terminal() {
-            return Err(io::Error::other("it is a terminal"));
-        }
-    } else if path.is_file() {
+    let is_stdin = path == Path::new("-");
+    if is_stdin && io::stdin().is_terminal() {
+        return Err(io::Error::other("it is a terminal"));
+    }
+    if !is_stdin && path.is_file() {
         return File::open(path);
     }
     let mut stream = input::open(path)?;
@@ -193,7 +200,7 @@ fn seekable(path: &Path) -> io::Result<File> {
     let mut first_chunk = Vec::new();
     stream.by_ref().take(CHUNK_BYTES_MAX as u64).read_to_end(&mut first_chunk)?;
     copy.write_all(&first_chunk)?;
-    // A stream of something else may have no end.
+    // Copy the rest only if this looks like a snapshot. Any other stream might never end.
     if first_chunk_problem(&first_chunk).is_none() {
         io::copy(&mut stream, &mut copy)?;
     }

@@ -62,12 +62,12 @@ pub(crate) enum BuildScope {
 /// The result of a build. Its paths are relative to the project.
 #[derive(Debug, Deserialize)]
 pub(crate) struct BuiltProject {
-    /// Only a build with tests can lack it.
+    /// The project's own module. `None` only in a build with tests, if the project has nothing but test modules.
     pub(crate) main: Option<BuiltModule>,
     /// Files of the generated clients.
     #[serde(default)]
     pub(crate) clients: Vec<PathBuf>,
-    /// The program that `quorate dev --watch` runs.
+    /// The project's worker: a program that `quorate dev --watch` runs beside the cluster.
     pub(crate) worker: Option<PathBuf>,
     /// Modules that only the tests use.
     #[serde(default)]
@@ -79,15 +79,16 @@ pub(crate) struct BuiltProject {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct BuiltModule {
-    /// The module with its schema. It is not admitted yet.
+    /// The module with its schema. It has not passed a node's checks (admission) yet.
     #[serde(skip)]
     pub(crate) code: Vec<u8>,
-    /// The file that the module belongs in.
+    /// The path to which the caller writes the finished module.
     pub(crate) target: PathBuf,
     /// The files that the build has read, without packages.
     pub(crate) sources: Vec<PathBuf>,
     /// Temporary file with the module, without its schema.
     file: PathBuf,
+    /// The JSON Schema of its payloads.
     schema: String,
     /// A sentence that names the packages and files with the most code.
     largest: String,
@@ -201,13 +202,14 @@ pub(crate) fn node_error(error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    /// Admission allows 65,536 locals times blocks in a function, and the interpreter is one function.
+    /// A node refuses a function whose locals times its blocks (`function_joins`) exceed 65,536. The interpreter of
+    /// QuickJS is one large function.
     #[test]
     fn runtime_keeps_its_distance_from_the_limits_of_admission() {
         let runtime = include_bytes!("../../guest-js/runtime/runtime.wasm");
         let runtime = quorate_engine::inspect(runtime).expect("it is valid");
         assert!(runtime.function_joins < 60_000, "{}", runtime.function_joins);
-        // snapshot.mjs saves the memory behind this stack.
+        // snapshot.mjs assumes a stack of 256 KiB, and saves only the memory after it.
         assert_eq!(runtime.shadow_stack_bytes, Some(256 << 10));
         assert!(runtime.imports.iter().all(|import| import.name.starts_with("quorate.")));
     }

@@ -1,4 +1,7 @@
-//! Error types.
+//! The errors of the client.
+//!
+//! Calls fail with [`CallError`], and connecting fails with [`ConnectError`]. Most other types here are their reasons.
+//! A *request id* is the number of a command within its session.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -7,6 +10,7 @@ use quorate_protocol::{CapabilitiesError, CommitIndex, RequestId, v2};
 /// Error of a command, a query or a topology request.
 ///
 /// [`CallError::is_outcome_unknown`] tells apart two kinds of failed commands:
+///
 /// - Not applied, and never will be. It is safe to send the command again.
 /// - Unknown. The command was sent and may take effect, even later. If you call again, that is a
 ///   second command, and the effect may happen twice. [`Client::outcome`](crate::Client::outcome)
@@ -14,8 +18,8 @@ use quorate_protocol::{CapabilitiesError, CommitIndex, RequestId, v2};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The cluster answered with an error. The call changed nothing, except perhaps after
-    /// [`CallRejection::Evicted`].
+    /// The cluster answered with an error. The call changed nothing. The exception is
+    /// [`CallRejection::Evicted`], after which that is unknown.
     #[error("rejected: {rejection}")]
     Rejected {
         /// The id of the command. `None` for a query.
@@ -39,8 +43,9 @@ pub enum CallError {
         /// The id to pass to [`Client::outcome`](crate::Client::outcome).
         request_id: RequestId,
     },
-    /// The client no longer follows the command, because another process has used the session, or
-    /// because another call got the outcome. Do not ask for it again.
+    /// The client can no longer get the outcome of the command, so asking again does not help. Another
+    /// process has used the session, another call has taken the outcome, or the client has dropped it
+    /// to make room for newer ones.
     #[error("this client no longer follows command {request_id}, so its outcome stays unknown")]
     OutcomeLost {
         /// The id of the command.
@@ -100,15 +105,16 @@ pub enum CallRejection {
         /// Trap code, as listed in docs/internals/module-abi.md.
         code: u8,
     },
-    /// The request id was already used with another payload. Two processes share the session.
+    /// The request id was already used with a different payload. This happens if two processes share the session.
     #[error("the request id was already used with another payload")]
     Conflict,
-    /// The cluster no longer has the outcome, so it is unknown. Two processes share the session.
+    /// The cluster no longer has the outcome, so it is unknown. This happens if two processes share the session.
     #[error("the cluster no longer has the outcome")]
     Evicted,
 }
 
-/// Shows a payload as a string if it is one, because `main` prints its error in this form.
+/// Shows a printable payload as a string, and not as a list of bytes. Users see this form if their `main` returns the
+/// error.
 impl std::fmt::Debug for CallRejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -128,7 +134,7 @@ impl std::fmt::Debug for CallRejection {
     }
 }
 
-/// Returns the end of the message for an application error. Both libraries write their errors as text or JSON.
+/// Returns the end of the message for an application error. The SDKs write their errors as text or JSON.
 fn describe_payload(payload: &[u8]) -> String {
     match printable(payload) {
         Some(text) => format!(": {text}"),
@@ -136,13 +142,14 @@ fn describe_payload(payload: &[u8]) -> String {
     }
 }
 
-/// Returns the payload if it is one short line of text. It may quote other users, so it must not control a terminal.
+/// Returns the payload if it is one short line of text that is safe to print. An error may quote the input of other
+/// users, who must not be able to send control characters to this terminal.
 fn printable(payload: &[u8]) -> Option<&str> {
     const BYTES_MAX: usize = 2048;
     let text = str::from_utf8(payload).ok()?;
-    let is_safe = |char: char| {
-        !char.is_control() && !matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
+    let changes_text_direction =
+        |character: char| matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_safe = |character: char| !character.is_control() && !changes_text_direction(character);
     let is_printable = (1..=BYTES_MAX).contains(&text.len()) && text.chars().all(is_safe);
     if is_printable { Some(text) } else { None }
 }
@@ -163,7 +170,7 @@ pub enum NotAppliedReason {
         bytes_max: usize,
     },
     /// The client already waits for 4096 commands, or for commands of 4 MiB together. Queries have
-    /// the same limits of their own.
+    /// the same limits, counted separately.
     #[error("too many calls are pending")]
     TooManyPending,
     /// The cluster has no active module.
@@ -172,7 +179,7 @@ pub enum NotAppliedReason {
     /// The key of this client has no right to send commands, or to send queries.
     #[error("this client has no right to do that")]
     Forbidden,
-    /// The cluster has not received the command, and will not execute it any more.
+    /// The cluster has not received the command. Even if a delayed copy arrives, it will not be executed.
     #[error("the cluster has not received the command")]
     Void,
 }
@@ -191,7 +198,7 @@ pub enum SessionEndReason {
     /// An administrator closed the session.
     #[error("closed by an administrator")]
     ClosedByAdministrator,
-    /// Too many server requests waited for this client.
+    /// Too many requests from the module were waiting for this client to acknowledge them.
     #[error("closed as too slow")]
     Slow,
     /// [`Client::close`](crate::Client::close) was called.
@@ -208,7 +215,8 @@ pub enum SessionEndReason {
         /// The reason, for people.
         message: String,
     },
-    /// The cluster has lost commands that it had answered, or requests that it had sent.
+    /// The cluster has forgotten commands that it had answered, or messages that its module had sent to this
+    /// client. This happens after a restore from a backup.
     #[error("the cluster's data was replaced by an older copy")]
     HistoryLost,
 }
@@ -262,7 +270,7 @@ pub enum ConnectError {
     Stopped,
 }
 
-/// Error of a stale query without a session.
+/// Error of a stale query, which any node answers from its own data, without a session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StaleQueryError {

@@ -104,7 +104,7 @@ impl PartitionedClient {
         }
         match call.key() {
             Some(key) => Ok(self.for_key(key)),
-            // The key may be missing only because the arguments cannot be encoded.
+            // A call whose arguments cannot be encoded may lack its key for that reason. Report the cause.
             None if call.payload().is_err() => Err(TypedCallError::NotEncodable),
             None => Err(TypedCallError::NoKey),
         }

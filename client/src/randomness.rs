@@ -1,4 +1,7 @@
-//! Random numbers: nonces, creation keys and the jitter of pauses.
+//! Random numbers: nonces, creation keys and the jitter of backoffs.
+//!
+//! A *nonce* matches a node's answer to its request. A *creation key* lets a client repeat the creation of a session,
+//! and get the same session.
 
 use std::time::Duration;
 
@@ -49,6 +52,7 @@ pub(crate) fn nonce(randomness: &mut dyn Randomness) -> Nonce {
     loop {
         let mut bytes = [0; 8];
         randomness.fill(&mut bytes);
+        // A nonce cannot be 0.
         if let Some(nonce) = Nonce::new(i64::from_be_bytes(bytes)) {
             return nonce;
         }

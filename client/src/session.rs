@@ -5,6 +5,10 @@
 //!
 //! A frame is created only when the connection has room for it. So frames never queue up behind a
 //! slow connection, and a command gets its id just when it is sent.
+//!
+//! An *attempt* opens a connection to one node, and asks it to create or continue the session. A *request* is a message
+//! from the module to this client, which the application must acknowledge. `reconnect.rs` has the attempts and the end
+//! of the session, and `messages.rs` handles what the nodes send.
 
 mod backoff;
 mod commands;
@@ -58,8 +62,9 @@ pub(crate) struct SessionConfig {
     pub(crate) session_timeout_ms: u32,
     /// Time after which an unanswered command or query is sent again.
     pub(crate) request_timeout: Duration,
-    /// Longest time to open a connection to a node, and then to get the session there.
+    /// Time limit for each half of an attempt: opening the connection, and getting the session.
     pub(crate) attempt_timeout: Duration,
+    /// The session of an earlier process to continue. `None` creates a new session.
     pub(crate) resume: Option<SessionCredentials>,
 }
 
@@ -73,13 +78,16 @@ pub(crate) struct SessionCredentials {
 pub(crate) type ConnectReply = oneshot::Sender<Result<(), ConnectError>>;
 pub(crate) type CloseReply = oneshot::Sender<Result<(), CloseError>>;
 
+/// Input of the state machine: a call of a method of the client, an event of the connection, or the timer.
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
     Connect {
         deadline: Instant,
         reply: ConnectReply,
     },
+    /// Send a command.
     Call(QueuedCommand),
+    /// Wait again for the outcome of a command that was sent earlier.
     Outcome {
         request_id: RequestId,
         deadline: Instant,
@@ -89,6 +97,7 @@ pub(crate) enum SessionEvent {
         kind: QueryKind,
         deadline: Instant,
     },
+    /// Count the commands that wait for an outcome.
     Pending {
         reply: oneshot::Sender<usize>,
     },
@@ -104,7 +113,7 @@ pub(crate) enum SessionEvent {
     /// The application dropped a request without an acknowledgement.
     RequestDropped(RequestId),
     ConnectionOpened,
-    /// The connection could not be opened, or it ended. There is no error if it just ended.
+    /// The connection could not be opened, or it ended. `None` if it ended without an error.
     ConnectionLost(Option<TransportError>),
     Received(Vec<u8>),
     TimerFired,
@@ -140,7 +149,7 @@ pub(crate) enum SessionAction {
     Connect(String),
     /// Close the connection, or stop opening it.
     Disconnect,
-    /// Give a request from the cluster to the application.
+    /// Give a request from the cluster to the application. `created_at` is in milliseconds since 1970.
     Deliver { id: RequestId, created_at: i64, payload: Vec<u8> },
 }
 
@@ -153,11 +162,12 @@ enum SessionPhase {
     /// Opening a connection.
     Connecting { until: Instant },
     /// Connected to a node, and waiting for the session. `message` asks for it, and is `None` once
-    /// it was sent.
+    /// it was sent. The node repeats `nonce` in its answer.
     RequestingSession { until: Instant, nonce: Nonce, message: Option<Box<ClientMessage>> },
-    /// Connected to a node that does not lead. It tells when there is a new leader.
+    /// Connected to a follower, which announces a new leader once there is one.
     AwaitingLeader { until: Instant },
-    /// Connected to a node that serves the session.
+    /// Connected to a node that serves the session. `must_acknowledge` is true while an acknowledgement of handled
+    /// requests waits to be sent.
     Connected { keep_alive: KeepAlive, must_acknowledge: bool },
     /// The session has ended for good.
     Ended(SessionEndReason),
@@ -177,27 +187,34 @@ pub(crate) struct Session {
     randomness: Box<dyn Randomness>,
     phase: SessionPhase,
     endpoints: Endpoints,
-    /// Failed attempts since the last pause, or since a node last answered.
+    /// Number of failed attempts since the last pause, or since a node last answered.
     failures: usize,
     backoff: Backoff,
-    /// Time to open a connection.
+    /// Time to open a connection. It doubles with each backoff.
     open_timeout: Duration,
     last_error: AttemptError,
+    /// Random, and equal in all attempts to create the session, so that a repeat gets the same session.
     creation_key: CreationKey,
+    /// `None` until the session is created.
     credentials: Option<SessionCredentials>,
+    /// The cluster raises this number for each new connection of the session. 0 before the first one.
     generation: Generation,
+    /// An unanswered attempt may still reach a node, and take the session from this client's next connection. That must
+    /// not be mistaken for a takeover by another process.
     attempts: UnansweredAttempts,
-    /// Calls of [`Client::connect`](crate::Client::connect) that wait, with their deadlines.
+    /// Calls of [`Client::connect`](crate::Client::connect) that wait for the session, with their deadlines.
     connect_waiters: Vec<(Instant, ConnectReply)>,
-    /// Calls of `connect` that have succeeded, for [`Session::take_connected_waiters`].
+    /// Calls of `connect` that have succeeded, but were not answered yet. See [`Session::take_connected_waiters`].
     connected_waiters: Vec<ConnectReply>,
     close: Option<PendingClose>,
     commands: Commands,
     queries: PendingQueries,
+    /// The requests from the cluster that the application has got, and has handled.
     deliveries: DeliveryTracker,
     actions: Vec<SessionAction>,
     /// `None` once the session has ended.
     events: Option<broadcast::Sender<ClientEvent>>,
+    /// The leader and the members, as a node last announced them.
     topology: Option<Topology>,
 }
 
@@ -252,8 +269,8 @@ impl Session {
         matches!(self.phase, SessionPhase::Ended(_))
     }
 
-    /// Takes the replies to successful calls of [`Client::connect`](crate::Client::connect). The
-    /// task sends them once the new state is published.
+    /// Takes the replies to successful calls of [`Client::connect`](crate::Client::connect). The task sends them only
+    /// after it has published the new state, so that the callers already see the client as connected.
     pub(crate) fn take_connected_waiters(&mut self) -> Vec<ConnectReply> {
         mem::take(&mut self.connected_waiters)
     }
@@ -266,7 +283,8 @@ impl Session {
         !self.actions.is_empty()
     }
 
-    /// Reports an event to the readers of [`Client::events`](crate::Client::events).
+    /// Reports an event to the readers of [`Client::events`](crate::Client::events). Without a reader, `kind` is not
+    /// called.
     fn report(&self, kind: impl FnOnce() -> ClientEventKind) {
         if let Some(events) = self.events.as_ref().filter(|events| events.receiver_count() > 0) {
             // Fails if the last reader was dropped just now.
@@ -299,7 +317,8 @@ impl Session {
             }
             SessionEvent::Close { deadline, reply } => self.close(now, deadline, reply),
             SessionEvent::RequestHandled(id) => {
-                if self.deliveries.handled(id) {
+                let can_acknowledge_more = self.deliveries.handled(id);
+                if can_acknowledge_more {
                     self.acknowledge();
                 }
             }
@@ -319,6 +338,7 @@ impl Session {
         Some(message.encode().expect("payloads and capabilities are within limits"))
     }
 
+    /// Chooses the next message. While connected, the order is: acknowledgement, keep-alive, close, commands, queries.
     fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
         match &mut self.phase {
             SessionPhase::RequestingSession { message, .. } => {
@@ -327,19 +347,25 @@ impl Session {
                 Some(*message)
             }
             SessionPhase::Connected { keep_alive, must_acknowledge } => {
-                if mem::take(must_acknowledge) {
+                if *must_acknowledge {
+                    *must_acknowledge = false;
                     let up_to = self.deliveries.acknowledged();
                     return Some(ClientMessage::Acknowledge { up_to });
                 }
                 if let Some(timestamp) = keep_alive.take_due() {
                     return Some(ClientMessage::KeepAlive { timestamp });
                 }
+                // A closing session sends `CloseSession` once for each connection, and no more commands or queries.
                 if let Some(close) = &mut self.close {
-                    let was_sent = mem::replace(&mut close.is_sent, true);
-                    return (!was_sent).then_some(ClientMessage::CloseSession);
+                    if close.is_sent {
+                        return None;
+                    }
+                    close.is_sent = true;
+                    return Some(ClientMessage::CloseSession);
                 }
                 let command = self.commands.next_message(now);
                 let message = command.or_else(|| self.queries.next_message(now))?;
+                // A large message gets more time before the node counts as silent.
                 keep_alive.request_sent(now, transfer_time(&message));
                 Some(message)
             }
@@ -373,25 +399,32 @@ impl Session {
         }
         self.commands.tick(now, self.is_connected());
         self.queries.tick(now);
-        let has_failed = match &mut self.phase {
-            SessionPhase::Pausing { until } if *until <= now => {
-                self.open_connection(now);
-                false
-            }
-            SessionPhase::AwaitingLeader { until } if *until <= now => {
-                self.leave_follower(now);
-                false
-            }
-            SessionPhase::Connecting { until } | SessionPhase::RequestingSession { until, .. } => {
-                *until <= now
-            }
-            SessionPhase::Connected { keep_alive, .. } => keep_alive.tick(now),
-            _ => false,
-        };
-        if has_failed {
-            self.retry(now, RetryTarget::NextEndpoint, self.no_answer());
-        }
+        self.tick_phase(now);
         self.expire_connect_waiters(now);
+    }
+
+    /// Moves on if the time for the current phase is up.
+    fn tick_phase(&mut self, now: Instant) {
+        match &mut self.phase {
+            SessionPhase::Pausing { until } if *until <= now => self.open_connection(now),
+            SessionPhase::AwaitingLeader { until } if *until <= now => self.leave_follower(now),
+            SessionPhase::Connecting { until } | SessionPhase::RequestingSession { until, .. }
+                if *until <= now =>
+            {
+                self.leave_silent_node(now);
+            }
+            SessionPhase::Connected { keep_alive, .. } => {
+                let is_node_silent = keep_alive.tick(now);
+                if is_node_silent {
+                    self.leave_silent_node(now);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn leave_silent_node(&mut self, now: Instant) {
+        self.retry(now, RetryTarget::NextEndpoint, self.no_answer());
     }
 
     fn no_answer(&self) -> AttemptError {
@@ -411,7 +444,7 @@ impl Session {
         }
     }
 
-    /// Schedules an acknowledgement, unless no request was handled yet.
+    /// Schedules an acknowledgement of all handled requests, if there are any. Their ids begin at 1.
     fn acknowledge(&mut self) {
         if let SessionPhase::Connected { must_acknowledge, .. } = &mut self.phase {
             *must_acknowledge = self.deliveries.acknowledged() != RequestId(0);
@@ -419,15 +452,16 @@ impl Session {
     }
 }
 
-/// Estimates how long a message takes over a slow connection of 64 KiB/s.
+/// Estimates how long a message takes over a slow connection.
 fn transfer_time(message: &ClientMessage) -> Duration {
+    const BYTES_PER_MILLISECOND: u64 = 64;
     let bytes = match message {
         ClientMessage::Command { payload, .. } | ClientMessage::Query { payload, .. } => {
             payload.len()
         }
         _ => 0,
     };
-    Duration::from_millis(bytes as u64 / 64)
+    Duration::from_millis(bytes as u64 / BYTES_PER_MILLISECOND)
 }
 
 impl std::fmt::Debug for Session {

@@ -1,4 +1,5 @@
-//! Queries and topology requests without a session. Any node answers them, even without a leader.
+//! Stale queries and topology requests (for the leader and the members), without a session. Any node answers them, even
+//! without a leader. `ClientBuilder` uses this.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,6 +35,7 @@ impl SessionlessClient {
     }
 
     pub(crate) async fn query(&self, payload: Vec<u8>) -> Result<QueryAnswer, StaleQueryError> {
+        // The node repeats this number in its answer. Each connection carries one query, so any number will do.
         const CORRELATION: u64 = 1;
         let bytes = payload.len();
         let request = ClientMessage::Query {
@@ -50,7 +52,7 @@ impl SessionlessClient {
         Ok(answer.await??)
     }
 
-    /// Sends `request` to one node, and each 250 ms to one more. Returns the first answer that
+    /// Sends `request` to one node, and to one more node every 250 ms. Returns the first answer that
     /// `parse` accepts.
     async fn ask<T>(
         &self,
@@ -66,6 +68,7 @@ impl SessionlessClient {
                 Ok(Ok(None)) | Err(_) => Err(AttemptError::NoAnswer { endpoint }),
             }
         });
+        // `first_success` returns `None` only for an empty list of endpoints.
         first_success(attempts).await.unwrap_or(Err(AttemptError::Pending))
     }
 

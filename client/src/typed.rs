@@ -1,4 +1,4 @@
-//! Calls with the Rust types of a module.
+//! Commands and queries with the Rust types of a module, instead of bytes. Only with the feature `typed`.
 
 use futures::future::BoxFuture;
 use quorate_guest::{Caller, Codec, Error, Malformed, Module, NamedError, TypedCall};
@@ -15,7 +15,7 @@ pub enum TypedCallError {
     /// The codec of the module cannot encode the command or query. Nothing was sent.
     #[error("the module's codec cannot encode the payload")]
     NotEncodable,
-    /// The response cannot be decoded. Probably the cluster runs another version of the module. A
+    /// The response cannot be decoded. Probably the cluster runs a different version of the module. A
     /// command WAS applied.
     #[error("cannot decode the response of {} bytes: {reason}", bytes.len())]
     Undecodable {
@@ -24,8 +24,8 @@ pub enum TypedCallError {
         /// Error text of the codec.
         reason: String,
     },
-    /// The function has no key, so a [`PartitionedClient`](crate::PartitionedClient) cannot choose a partition.
-    /// Nothing was sent.
+    /// The function has no partition key, so a [`PartitionedClient`](crate::PartitionedClient) cannot choose a
+    /// partition. Nothing was sent.
     #[error("the function has no key; call it on one of `partitions()`")]
     NoKey,
 }
@@ -71,11 +71,11 @@ impl<'a, M: Module> Caller<M> for &'a Client {
     type Answer<T: Send + 'static> = BoxFuture<'a, Result<QueryAnswer<T>, TypedCallError>>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
-        Box::pin(async move { response(&call, self.call_bytes(payload(&call)?).await?) })
+        Box::pin(async move { decode_response(&call, self.call_bytes(payload(&call)?).await?) })
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
-        Box::pin(async move { answer(&call, self.query_bytes(payload(&call)?).await?) })
+        Box::pin(async move { decode_answer(&call, self.query_bytes(payload(&call)?).await?) })
     }
 }
 
@@ -86,11 +86,11 @@ impl<M: Module> Caller<M> for &crate::blocking::Client {
     type Answer<T: Send + 'static> = Result<QueryAnswer<T>, TypedCallError>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
-        response(&call, self.call_bytes(payload(&call)?)?)
+        decode_response(&call, self.call_bytes(payload(&call)?)?)
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
-        answer(&call, self.query_bytes(payload(&call)?)?)
+        decode_answer(&call, self.query_bytes(payload(&call)?)?)
     }
 }
 
@@ -98,7 +98,7 @@ fn payload<T: 'static>(call: &TypedCall<T>) -> Result<Vec<u8>, TypedCallError> {
     call.payload().map_err(|_| TypedCallError::NotEncodable)
 }
 
-fn response<T: 'static>(
+fn decode_response<T: 'static>(
     call: &TypedCall<T>,
     applied: AppliedCommand,
 ) -> Result<AppliedCommand<T>, TypedCallError> {
@@ -107,7 +107,7 @@ fn response<T: 'static>(
     Ok(AppliedCommand { request_id, commit_index, response })
 }
 
-fn answer<T: 'static>(
+fn decode_answer<T: 'static>(
     call: &TypedCall<T>,
     answered: QueryAnswer,
 ) -> Result<QueryAnswer<T>, TypedCallError> {

@@ -118,7 +118,7 @@ impl Worker {
                 None => wait_for_stop_signal().await,
             }
             is_stopping.send_replace(true);
-            // The loops decide when the worker has finished.
+            // Never finish, so that the `select!` below waits until the loops have finished their jobs.
             std::future::pending().await
         };
         tokio::select! {
@@ -135,7 +135,8 @@ async fn run_partition(
     is_stopping: &watch::Sender<bool>,
 ) -> Result<(), ConnectError> {
     let stop = wait_until_set(is_stopping.subscribe());
-    let result = run_worker(&adapter, None, stop).await;
+    let first_session = None;
+    let result = run_worker(&adapter, first_session, stop).await;
     is_stopping.send_replace(true);
     result
 }

@@ -8,8 +8,8 @@
 //! The loop has three states:
 //!
 //! - *Connecting*: it waits for a session. If it is told to stop, it returns at once.
-//! - *Working*: it starts a job for each request, as long as a slot is free. If the session ends, it
-//!   drops the running jobs, because their results would be too late, and connects again.
+//! - *Working*: it starts a job for each request, up to a limit of jobs at a time (its *slots*). If the session
+//!   ends, it drops the running jobs, because their results would be too late, and connects again.
 //! - *Stopping*: it starts no more jobs, and gives the running ones a grace period to finish. Then it
 //!   closes the session and returns.
 //!

@@ -27,7 +27,8 @@ const MODULE_TSCONFIG = "src/tsconfig.json";
 /** The directory with further modules that only tests use. */
 const TEST_MODULES = "tests/modules";
 
-// Node.js would optimise the runtime, which takes longer than the whole snapshot.
+// The build runs runtime.wasm once, to load the module's code (snapshot.mjs). Optimising it would take Node.js longer
+// than that whole run.
 setFlagsFromString("--no-wasm-tier-up --no-wasm-dynamic-tiering");
 
 const [outputDirectory, mode] = process.argv.slice(2);
@@ -59,18 +60,19 @@ async function checkTypes() {
 /**
  * Builds a module, and writes it to the output directory.
  *
- * @param {string} main
+ * @param {string} main The file whose default export is the module.
  * @param {string} target The path at which the CLI puts the finished module.
  * @param {import("./project.mjs").Project} project
  */
 async function writeModule(main, target, project) {
   const { code, ...description } = await buildModule(main, project);
+  // The output directory is flat: `target/app.wasm` becomes `target-app.wasm`.
   const file = join(outputDirectory, target.replaceAll("/", "-"));
   writeFileSync(file, code);
   return { file, target, ...description };
 }
 
-/** Returns the names of the files in `TEST_MODULES` that are modules. */
+/** Returns the names of the files in `TEST_MODULES` that are modules: `.ts` files, except hidden ones and tests. */
 function findTestModules() {
   if (!existsSync(TEST_MODULES)) return [];
   const names = readdirSync(TEST_MODULES).sort();
@@ -101,7 +103,12 @@ async function buildFiles(project) {
   return { main, others, tests: await buildTests(project.tests) };
 }
 
-/** Returns true if errors of tsc cannot explain this failure, but would only hide it. @param {unknown} error */
+/**
+ * Returns true for any failure other than a mistake in the code, such as a missing tool or a file that is not UTF-8.
+ * Such a failure is reported before the errors of tsc, which would only hide the cause.
+ *
+ * @param {unknown} error
+ */
 function isSetupError(error) {
   if (error instanceof EncodingError) return true;
   return !(error instanceof BuildError && error.slug === "build-failed");

@@ -1,4 +1,5 @@
-// Runs build.mjs in small projects. It needs the packages of ../package.json.
+// Tests build.mjs: each test writes a small project to a temporary directory, builds it, and checks the messages.
+// The tests need the packages of ../package.json.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -25,7 +26,7 @@ function node(directory, ...args) {
 }
 
 /**
- * Builds the template with these files. Returns the result, and all messages as `text`.
+ * Builds a copy of templates/common, with these files added. Returns the result, and all messages as `text`.
  *
  * @param {Record<string, string | Buffer>} files
  * @param {string[]} options
@@ -88,6 +89,7 @@ test("module gets only the globals that it uses, also through a package", () => 
     "src/module.ts": moduleWith('import "a"; console.log(eval("typeof URL + typeof structuredClone"));'),
     "node_modules/a/index.js": "console.log(new globalThis.TextEncoder().encode('é').length);",
   });
+  // The package has got TextEncoder. The build cannot see into `eval`, so the other two globals are missing.
   assert.match(text, /^2\nundefinedundefined$/m);
   assert.match(built.main.largest, /^the largest inputs are sdk\/ \(\d+ KiB\), <runtime>:vendor\/text.js/);
 });
@@ -119,6 +121,7 @@ test("package that needs Node.js is built from its files for browsers", () => {
 
 test("source file must be UTF-8", () => {
   const source = moduleWith("console.log(`café\nb`.length);");
+  // A byte order mark and Windows line ends are fine. The string still has 6 characters.
   assert.equal(build({ "src/module.ts": `\ufeff${source.replaceAll("\n", "\r\n")}` }).text, "6\n");
   const cases = [
     { bytes: Buffer.from(source, "latin1"), line: 2 },

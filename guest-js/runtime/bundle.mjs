@@ -1,4 +1,4 @@
-// Runs esbuild. Modules and tests resolve their imports here, with the same rules.
+// Runs esbuild, for module.mjs and tests.mjs. So modules and tests resolve their imports by the same rules.
 
 import { isBuiltin } from "node:module";
 import { resolve } from "node:path";

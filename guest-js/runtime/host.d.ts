@@ -1,4 +1,9 @@
-// The functions that the runtime gives to the library. They follow docs/internals/module-abi.md.
+// The functions that the runtime (QuickJS and the C code in src/) gives to the library (../sdk/). They follow
+// docs/internals/module-abi.md.
+//
+// A node calls a module with an *input*. It begins with a *header*, which has the time, the log position, a random
+// seed, the session, and a *tag* for the kind of call. The module returns an *outcome*, whose first byte is 0 for a
+// success.
 
 /**
  * A string with one character, 0 to 255, for each byte. QuickJS stores it as bytes, so `+`, `slice`,
@@ -23,7 +28,7 @@ type QuorateExport =
 
 /**
  * Handles the calls of an export, and returns the whole outcome, such as `"\0" + host.toJson(response)`.
- * `tag` is the tag of the header, or the kind of payload for the two JSON functions.
+ * `tag` is the tag of the header, or the kind of payload for the two exports `quorate_payload_*_json`.
  *
  * An exception, or a promise that is left rejected or pending, ends the call with the trap `panicked`.
  */
@@ -52,8 +57,9 @@ interface QuorateHost {
   /** Declares the module. Top-level code calls this once. */
   register(module: QuorateRegistration): void;
 
-  // The input. Offsets count from the end of the header, or from behind the kind of payload. Without a
-  // length, a part reaches to the end. A part outside of the input is a RangeError.
+  // Reading a part of the input. Offsets count from the end of the header. The exports `quorate_payload_*_json` get the
+  // kind of payload instead of a header, and count from its end. Without a length, a part reaches to the end of the
+  // input. A part outside of the input is a RangeError.
 
   input(offset: number, length?: number): QuorateBytes;
   /** The same as `fromJson(input(offset, length))`, without a copy. */
@@ -63,7 +69,9 @@ interface QuorateHost {
 
   /** Replicated time in microseconds. `Date.now()` is the same in milliseconds. */
   time(): number;
+  /** The index of the log entry. */
   index(): number;
+  /** The position of the operation in its log entry. */
   position(): number;
   /** The 16 bytes of the session, if the call has one. */
   session(): QuorateBytes | undefined;
@@ -72,7 +80,7 @@ interface QuorateHost {
   /** Calls `work`. If it uses the header, random numbers or the store, the call ends with the trap `message`. */
   callPure<A, R>(work: (argument: A) => R, argument: A, message: string): R;
 
-  // The imports.
+  // The functions of the node: the store, sessions, effects and the log.
 
   get(key: QuorateBytes): QuorateBytes | undefined;
   /** The same as `fromJson(get(key))`, but `undefined` if there is no such key. */
@@ -82,13 +90,16 @@ interface QuorateHost {
   /** The same as `put(key, toJson(value))`. */
   putJson(key: QuorateBytes, value: unknown): void;
   delete(key: QuorateBytes): void;
+  /** Deletes up to `limit` keys in `[start, end)`, and returns their number. */
   deleteRange(start: QuorateBytes, end: QuorateBytes, limit: number): number;
   /**
    * Returns `[key, value, key, value, ...]`. Flag 1 goes backwards, and flag 2 leaves the values empty.
    * It may return fewer than `limit` entries although there are more. Only an empty array means the end.
    */
   scan(start: QuorateBytes, end: QuorateBytes, flags: number, limit: number): QuorateBytes[];
+  /** Returns the name of the authenticated client that owns a session. */
   sessionClient(session: QuorateBytes): string | undefined;
+  /** Emits an encoded *effect*: a request to clients, a change of a timer, or the closing of a session. */
   emit(effect: QuorateBytes): void;
   /** Positions in the bundle, as in `error.stack`, become positions in the source. The build prints the line. */
   log(level: number, text: string): void;
@@ -109,7 +120,7 @@ interface QuorateHost {
    * Fields with the value `undefined` are left out, and elsewhere it becomes `null`. `JSON.rawJSON` works.
    */
   toJson(value: unknown): QuorateBytes;
-  /** The same as `toJson`, but `undefined` if the JSON has more than so many levels. */
+  /** The same as `toJson`, but `undefined` if the JSON has more than `levels` levels. */
   toJsonWithin(value: unknown, levels: number): QuorateBytes | undefined;
   /** Decodes JSON. An integer beyond ±(2^53 - 1) becomes a bigint. Invalid JSON is a SyntaxError. */
   fromJson(json: QuorateBytes): unknown;
@@ -127,22 +138,26 @@ interface QuorateHost {
   /** Decodes an integer of 1 to 8 bytes. It is a bigint only beyond ±(2^53 - 1). */
   fromIntegerKey(bytes: QuorateBytes, offset: number, width: number, isSigned: boolean): number | bigint;
 
-  // Conversions of values with a known type. They take only the usual cases, and give up on all others and on
-  // every mistake, by returning `undefined` or `otherwise`. The library then converts the value itself.
+  // Fast conversions of values with a known type. They handle only the usual cases. For an unusual or invalid value,
+  // they give up: they return the argument `otherwise`, or `undefined` if they have no such argument. The library then
+  // converts the value itself.
 
   /** Returns `prefix` and the JSON, if they have at most 1 MiB. */
   toJsonAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
   fromJsonAs(shape: QuorateShape, json: QuorateBytes, otherwise: unknown): unknown;
-  /** Returns `undefined` if there is no such key. */
+  /** Reads a value from the store. Returns `undefined` if there is no such key. */
   getAs(shape: QuorateShape, key: QuorateBytes, otherwise: unknown): unknown;
-  /** Reads `{"name":args}` from the input, or `"name"`, which stands for `{"name":{}}` if `hasFields`. */
+  /**
+   * Reads the call `{"name":args}` from the input. Returns the `callee` that `byName` has for this name, and the
+   * decoded arguments. If the entry says `hasFields`, the call may be just `"name"`, which means `{"name":{}}`.
+   */
   inputCall<F>(
     byName: Record<string, readonly [callee: F, args: QuorateShape, hasFields: boolean] | undefined>,
     offset: number,
   ): [callee: F, args: unknown] | undefined;
   /** Returns `prefix` and the key, if they have at most 1,024 bytes. */
   toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
-  /** Decodes a key that reaches to the end. */
+  /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
 }
 

@@ -1,6 +1,7 @@
 // Builds one module, in three steps:
 //
-// 1. Make a marked bundle, which shows the globals that the code uses (globals.mjs).
+// 1. Make a *marked* bundle, in which each global that QuickJS lacks has a prefix. It never runs, and only shows which
+//    of these globals the code uses (globals.mjs).
 // 2. Make the real bundle, with those globals.
 // 3. Run its top-level code, and save the memory as a WebAssembly module (snapshot.mjs).
 
@@ -14,13 +15,13 @@ import { snapshot, TopLevelError } from "./snapshot.mjs";
 /** @typedef {import("./bundle.mjs").Options} Options */
 
 /** The number of inputs that a message about the module's size names. */
-const LARGEST_INPUTS = 5;
-/** The default of the limit `module-max`, less the header of the schema. */
+const SHOWN_INPUTS_MAX = 5;
+/** By default, a cluster accepts 8 MiB (`module-max`). The rest is for the header of the section with the schema. */
 const MODULE_BYTES_MAX = (8 << 20) - 1024;
 
 /**
- * The fallback for packages that need Node.js, but have other files for browsers. It is not the first choice,
- * because those files may need a web page.
+ * The options for a second try, if bundling fails. Some packages import parts of Node.js, but have separate files for
+ * browsers. Those files are not the first choice, because they may need a web page.
  *
  * @type {Options}
  */
@@ -31,6 +32,8 @@ const FOR_BROWSERS = {
 };
 
 /**
+ * Returns the module's code and schema, the project's files in it, and a sentence that names its largest inputs.
+ *
  * @param {string} main The file whose default export is the module.
  * @param {import("./project.mjs").Project} project
  */
@@ -47,7 +50,7 @@ export async function buildModule(main, { name, version, strict }) {
   if (!map?.path.endsWith(".map") || !script) throw new Error("esbuild has returned no bundle");
   warnOfMissing(marked.code, marked.sourceMap);
 
-  const largest = largestInputs(metafile);
+  const largest = describeLargestInputs(metafile);
   const sources = Object.keys(metafile.inputs).filter(isProjectFile);
   try {
     const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest);
@@ -102,7 +105,7 @@ function bundleOptions(entry, define) {
  *
  * @param {Uint8Array} script
  * @param {import("./positions.mjs").SourceMap} sourceMap
- * @param {string} largest The result of `largestInputs`.
+ * @param {string} largest The result of `describeLargestInputs`.
  */
 function snapshotWithinLimit(script, sourceMap, largest) {
   const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
@@ -116,7 +119,7 @@ function snapshotWithinLimit(script, sourceMap, largest) {
 const isProjectFile = (path) => !packageOf(path) && !path.startsWith("<");
 
 /** Names the packages and files with the most code in a bundle. @param {import("esbuild").Metafile} metafile */
-function largestInputs({ outputs }) {
+function describeLargestInputs({ outputs }) {
   const sizes = new Map();
   for (const [path, { bytesInOutput }] of Object.entries(outputs["bundle.js"].inputs)) {
     // A package counts as one input, and so does the library.
@@ -126,7 +129,7 @@ function largestInputs({ outputs }) {
   const inputs = [...sizes].map(([name, bytes]) => ({ name, bytes }));
   inputs.sort((a, b) => b.bytes - a.bytes);
   const shown = inputs
-    .slice(0, LARGEST_INPUTS)
+    .slice(0, SHOWN_INPUTS_MAX)
     .map(({ name, bytes }) => `${name} (${Math.ceil(bytes / 1024)} KiB)`);
   return `the largest inputs are ${shown.join(", ")}`;
 }

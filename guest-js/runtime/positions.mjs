@@ -3,7 +3,7 @@
 
 import { originOf } from "./project.mjs";
 
-/** In the order of src/exceptions.c. */
+/** Who wrote a source file. The order is that of the enum in src/exceptions.c. */
 const ORIGINS = ["author", "library", "package"];
 const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -42,7 +42,8 @@ export function positionTable({ sources, mappings }) {
 }
 
 /**
- * Returns true if `position` follows from the row `last`, so that it needs no row of its own.
+ * Returns true if `position` needs no row of its own. For example, if the row `last` maps line 10 of the bundle to
+ * line 3 of a file, it also maps line 11 to line 4.
  *
  * @param {Position | undefined} last
  * @param {Position} position
@@ -54,8 +55,10 @@ function continues(last, position) {
 }
 
 /**
- * In `mappings`, semicolons separate the lines of the bundle, and commas the segments of a line. Each number of a
- * segment is the difference from the previous segment.
+ * Yields a position for each segment of a source map.
+ *
+ * In `mappings`, semicolons separate the lines of the bundle, and commas the segments of a line. A segment begins with
+ * the column in the bundle, the source file and the source line. Each is a difference from the previous segment.
  *
  * @param {string} mappings
  * @param {{ name: number, origin: number }[]} files
@@ -82,7 +85,12 @@ function* decodeMappings(mappings, files) {
   }
 }
 
-/** Decodes base64 VLQ: five bits in each digit, a sixth if more follow, and the sign last. @param {string} segment */
+/**
+ * Decodes the numbers of a segment (base64 VLQ). Each digit holds five bits of a number, the lowest bits first. Its
+ * sixth bit is set if the number has more digits. The lowest bit of the whole number is its sign.
+ *
+ * @param {string} segment
+ */
 function decodeSegment(segment) {
   const numbers = [];
   let value = 0;

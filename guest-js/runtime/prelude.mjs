@@ -1,7 +1,8 @@
 // Runs in every module, before the author's code. QuickJS ignores locales and time zones, so some of its methods
 // would silently give a different result from Node.js. Their replacements here match Node.js, or end the call.
 //
-// `lack` ends the call with a trap, which the author's code cannot catch (src/system.c).
+// `lack(message)` reports a feature that a module lacks. It ends the call with a trap, which the author's code cannot
+// catch (src/system.c).
 
 const { lack } = /** @type {{ quorateHost: { lack(message: string): never } }} */ (
   /** @type {unknown} */ (globalThis)
@@ -9,9 +10,9 @@ const { lack } = /** @type {{ quorateHost: { lack(message: string): never } }} *
 
 const NO_LOCALES =
   "a module has no locales or time zones; the package moment-timezone formats a time in a zone";
-/** ASCII in the order of the Unicode Collation Algorithm. It ignores the other control characters. */
+/** ASCII in the order of the Unicode Collation Algorithm, without capitals and most control characters. */
 const ORDER = "\t\n\v\f\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789abcdefghijklmnopqrstuvwxyz";
-/** Matches a character that `ORDER` does not cover. */
+/** Matches any character but printable ASCII and white space. */
 const UNSUPPORTED_CHARACTER = /[^\t-\r -~]/;
 
 /** @type {(locales: unknown) => boolean} */

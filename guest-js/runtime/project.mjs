@@ -12,7 +12,7 @@ const DEFAULT_MAIN = "src/module.ts";
 /** Loads packages from the project's node_modules. This script itself is in a temporary directory. */
 export const projectRequire = createRequire(resolve("package.json"));
 
-/** An error for the user, with a slug of docs/errors/. */
+/** An error for the user. `slug` is its code in the CLI, and the name of its page in docs/errors/. */
 export class BuildError extends Error {
   /**
    * @param {"toolchain-missing" | "no-module-crate" | "build-failed"} slug
@@ -97,7 +97,8 @@ export function installed(name) {
 export const packageOf = (path) => /^(?:.*\/)?node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1];
 
 /**
- * Returns who wrote an input of a bundle. A package of the workspace counts as the author's.
+ * Returns who wrote an input of a bundle: the module's "author", Quorate's "library", or an installed "package".
+ * A package of the workspace counts as the author's.
  *
  * @param {string} path
  */

@@ -9,13 +9,19 @@ import { snapshot } from "./snapshot.mjs";
 const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
 const TIME_US = 1_735_689_600_123_456n;
 
-/** Each line of the bundle is the next line of src/a.ts, from line 11. @param {string} source */
+/**
+ * Builds a module from JavaScript. Its source map says that the first line is line 11 of src/a.ts, and so on.
+ *
+ * @param {string} source
+ */
 function build(source) {
+  // In a source map, `AAUA` moves 10 lines down in the source, and `;AACA` one line down in both files.
   const mappings = `AAUA${";AACA".repeat(source.split("\n").length)}`;
   return snapshot(runtime, Buffer.from(source), { sources: ["src/a.ts"], mappings }).code;
 }
 
-// The command is an expression, and the response its value or its exception.
+// A module that evaluates its command as JavaScript, and responds with the value or the exception. The command `fail`
+// throws outside of the `try`.
 const evaluator = new WebAssembly.Module(
   new Uint8Array(
     build(`globalThis.host = quorateHost;
@@ -28,7 +34,12 @@ const evaluator = new WebAssembly.Module(
   ),
 );
 
-/** Returns the JSON of an expression's value, from a new instance. @param {string} code */
+/**
+ * Evaluates `code` in a new instance of `evaluator`, and returns its value as JSON.
+ *
+ * @param {string} code
+ * @param {number} seed The first byte of the random seed.
+ */
 function run(code, seed = 0) {
   /** @type {Map<string, Buffer>} */
   const store = new Map();
@@ -51,16 +62,18 @@ function run(code, seed = 0) {
   for (const { name } of WebAssembly.Module.imports(evaluator)) imports[name] ??= () => assert.fail(name);
   const { exports } = new WebAssembly.Instance(evaluator, { quorate: imports });
   const memory = /** @type {WebAssembly.Memory} */ (exports.memory);
+  // An input begins with a header of 62 bytes, which has the time at offset 0 and the random seed at offset 20.
   const input = Buffer.concat([Buffer.alloc(62), Buffer.from(code)]);
   input.writeBigUInt64LE(TIME_US);
   input[20] = seed;
   const pointer = /** @type {CallableFunction} */ (exports.quorate_alloc)(input.length);
   bytes(pointer, input.length).set(input);
   const pair = /** @type {CallableFunction} */ (exports.quorate_apply)(pointer, input.length);
+  // The result is `pointer << 32 | length`. Skip the first byte, which marks a success.
   return bytes(Number(pair >> 32n) + 1, Number(pair & 0xffffffffn) - 1).toString();
 }
 
-/** @param {string | Buffer} bytes */
+/** Returns a string literal with one character for each byte. @param {string | Buffer} bytes */
 const literal = (bytes) => JSON.stringify(Buffer.from(bytes).toString("latin1"));
 /** @param {string} expression An expression whose value is bytes. */
 const hex = (expression) => Buffer.from(JSON.parse(run(expression)), "latin1").toString("hex");
@@ -85,6 +98,7 @@ test("invalid JSON is refused", () => {
   const texts =
     String.raw`nul tru 01 - 1. .5 1e 1e999 +1 NaN " "\ "\x" "\u12" "\ud800" "\udc00" "\ud800\u0041" [ [1,] [,]
     { {"a"} {"a":} {"a":1,} {a:1} 1,2 []] ${"[".repeat(128)}${"]".repeat(128)}`.split(/\s+/);
+  // In hex: strings with invalid UTF-8, a string with a raw newline, and a number followed by a zero byte.
   const bytes = ["22ff22", "22c08022", "22eda08022", "22e28222", "22f490808022", "220a22", "3100"];
   for (const text of ["", ...texts, ...bytes.map((digits) => Buffer.from(digits, "hex"))]) {
     assert.match(run(`host.fromJson(${literal(text)})`), /^"SyntaxError: .* at byte \d+/, String(text));
@@ -104,6 +118,7 @@ test("keys and integers have the encoding of Rust", () => {
   assert.equal(hex("host.toIntegerKey(2n ** 64n - 2n, 8, false)"), "fffffffffffffffe");
   assert.equal(hex("host.toLittleEndian(0x010203, 4)"), "03020100");
   assert.equal(run(String.raw`host.fromLittleEndian("\0\x03\x02", 1, 2)`), "515");
+  // Each string has the arguments of `toIntegerKey`: the value, the width in bytes, and whether it is signed.
   for (const key of ["-128, 1, true", "255, 1, false", "-9223372036854775808n, 8, true", "-1, 8, true"]) {
     const [value, ...type] = key.split(", ");
     assert.equal(run(`host.fromIntegerKey(host.toIntegerKey(${key}), 0, ${type})`), value.replace("n", ""));
@@ -125,6 +140,7 @@ test("keys and integers have the encoding of Rust", () => {
 });
 
 test("store takes bytes in every form of string, up to its limits", () => {
+  // A value of exactly 1 MiB, which QuickJS stores as a rope. The key is a slice of a string with wide characters.
   const large = `"x".repeat(1 << 19) + "y".repeat(1 << 19)`;
   assert.equal(run(`host.put("€k".slice(1), ${large}); host.get("k") === ${large}`), "true");
   const read = `host.putJson("k", { a: 1 }); [host.getJson("k"), host.has("k"), host.has("l"), host.get("l")]`;
@@ -136,7 +152,7 @@ test("store takes bytes in every form of string, up to its limits", () => {
 
 test("time and random numbers come from the header", () => {
   assert.equal(run("[host.time(), new Date().toISOString()]"), `[${TIME_US},"2025-01-01T00:00:00.123Z"]`);
-  // xoroshiro128++ with the state 1, 0.
+  // The seed 1 gives xoroshiro128++ the state (1, 0). Its first result is `rotateLeft(1 + 0, 17) + 1`.
   assert.equal(run("host.fromLittleEndian(host.randomBytes(8), 0, 8)", 1), String(2 ** 17 + 1));
   assert.equal(run("Math.random()", 7), run("Math.random()", 7));
   assert.notEqual(run("Math.random()", 7), run("Math.random()", 8));

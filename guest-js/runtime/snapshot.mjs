@@ -1,12 +1,13 @@
-// Makes a module from a bundle: the runtime runs the top-level code, and its memory becomes the initial
-// memory of the module. The module is a copy of runtime.wasm with other sections for memory, data and exports.
+// Makes a module from a bundle of JavaScript. The runtime (runtime.wasm, which contains QuickJS) runs the top-level
+// code, and its memory becomes the initial memory of the module. So the module is a copy of runtime.wasm with new
+// sections for memory, data and exports. This has nothing to do with the snapshots of Raft.
 
 import { positionTable } from "./positions.mjs";
 
 const PAGE_BYTES = 1 << 16;
 /** The stack comes first in the memory. It is empty between calls. */
 const STACK_BYTES = 256 << 10;
-/** Modules whose memory has the same size share their compiled code, so there are only few sizes. */
+/** Memory sizes are rounded up to a multiple of this, because modules with equal sizes share their compiled code. */
 const MEMORY_STEP_BYTES = 512 << 10;
 /** Free memory of a new instance, so that most calls need not grow it. */
 const FREE_BYTES = 128 << 10;
@@ -15,6 +16,7 @@ const REQUIRED_EXPORTS = ["memory", "quorate_abi_v1", "quorate_alloc"];
 const SECTION = { custom: 0, memory: 5, export: 7, data: 11 };
 /** The magic number and the version, with which a WebAssembly file begins. */
 const HEADER_BYTES = 8;
+const OPCODE = { i32Const: 0x41, end: 0x0b };
 
 /** Top-level code has thrown an exception, or has done something that only handlers can do. */
 export class TopLevelError extends Error {}
@@ -22,7 +24,9 @@ export class TopLevelError extends Error {}
 /** @typedef {import("./positions.mjs").SourceMap} SourceMap */
 
 /**
- * @param {Buffer<ArrayBuffer>} runtime
+ * Runs the top-level code of `bundle`, and returns a module that starts with the resulting memory.
+ *
+ * @param {Buffer<ArrayBuffer>} runtime The content of runtime.wasm.
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
  * @param {{ keepsSource: boolean }} options Without the source, `toString` of a function does not return its code.
@@ -38,16 +42,14 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
   const parts = [runtime.subarray(0, HEADER_BYTES)];
   const reader = new Reader(runtime.subarray(HEADER_BYTES));
   while (!reader.isAtEnd()) {
-    const id = reader.number();
+    const id = reader.leb128();
     const content = reader.sized();
     if (id === SECTION.memory) {
-      // One memory, with a minimum and a maximum.
-      parts.push(section(id, [1, 1], number(pages), number(MEMORY_BYTES_MAX / PAGE_BYTES)));
+      parts.push(memorySection(pages));
     } else if (id === SECTION.export) {
       parts.push(section(id, ...keptExports(content, [...REQUIRED_EXPORTS, ...description.exports])));
     } else if (id === SECTION.data) {
-      // One active segment, at `i32.const STACK_BYTES`. This number has the same signed encoding.
-      parts.push(section(id, [1, 0, 0x41], number(STACK_BYTES), [0x0b], sized(data)));
+      parts.push(dataSection(data));
     } else if (id !== SECTION.custom) {
       parts.push(section(id, content));
     }
@@ -55,6 +57,23 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
   const name = sized(Buffer.from("quorate_manifest"));
   parts.push(section(SECTION.custom, name, Buffer.from(JSON.stringify(manifest))));
   return { code: Buffer.concat(parts), schema: description.schema };
+}
+
+/** Declares one memory, which starts with this many pages. @param {number} pages */
+function memorySection(pages) {
+  const memoryCount = 1;
+  const hasMaximum = 1;
+  const pagesMax = MEMORY_BYTES_MAX / PAGE_BYTES;
+  return section(SECTION.memory, [memoryCount, hasMaximum], leb128(pages), leb128(pagesMax));
+}
+
+/** Declares the initial content of the memory, which begins behind the stack. @param {Uint8Array} data */
+function dataSection(data) {
+  const segmentCount = 1;
+  const activeMode = 0;
+  // `i32.const` takes a signed LEB128. For this value, it has the same bytes as the unsigned one.
+  const offset = [OPCODE.i32Const, ...leb128(STACK_BYTES), OPCODE.end];
+  return section(SECTION.data, [segmentCount, activeMode], offset, sized(data));
 }
 
 /**
@@ -115,7 +134,7 @@ function instantiate(module) {
     new Uint8Array(memory.buffer).set(bytes, pointer);
     return pointer;
   };
-  /** Returns the bytes that a result of the runtime points to. @param {number | bigint} result */
+  /** Returns the bytes for a result of the form `pointer << 32 | length`. @param {number | bigint} result */
   const read = (result) => {
     const pointer = Number(BigInt(result) >> 32n);
     const length = Number(BigInt(result) & 0xffffffffn);
@@ -133,13 +152,13 @@ function instantiate(module) {
 function keptExports(content, names) {
   const reader = new Reader(content);
   const kept = [];
-  for (let left = reader.number(); left > 0; left--) {
+  for (let left = reader.leb128(); left > 0; left--) {
     const name = reader.sized();
-    const kind = reader.number();
-    const index = reader.number();
-    if (names.includes(name.toString())) kept.push([...sized(name), kind, ...number(index)]);
+    const kind = reader.leb128();
+    const index = reader.leb128();
+    if (names.includes(name.toString())) kept.push([...sized(name), kind, ...leb128(index)]);
   }
-  return [number(kept.length), ...kept];
+  return [leb128(kept.length), ...kept];
 }
 
 /** Reads the binary format of WebAssembly. */
@@ -157,7 +176,7 @@ class Reader {
   }
 
   /** Reads an unsigned LEB128. */
-  number() {
+  leb128() {
     let value = 0;
     for (let shift = 0, byte = 0x80; byte >= 0x80; shift += 7) {
       byte = this.#bytes[this.#at++];
@@ -168,17 +187,17 @@ class Reader {
 
   /** Reads a length, and then that many bytes. */
   sized() {
-    const length = this.number();
+    const length = this.leb128();
     this.#at += length;
     return this.#bytes.subarray(this.#at - length, this.#at);
   }
 }
 
 /** Encodes an unsigned LEB128. @type {(value: number) => number[]} */
-const number = (value) => (value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...number(value >>> 7)]);
+const leb128 = (value) => (value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...leb128(value >>> 7)]);
 
 /** Puts the length before the bytes. @param {Uint8Array} bytes */
-const sized = (bytes) => Buffer.concat([Buffer.from(number(bytes.length)), bytes]);
+const sized = (bytes) => Buffer.concat([Buffer.from(leb128(bytes.length)), bytes]);
 
 /** @type {(id: number, ...parts: (Uint8Array | number[])[]) => Buffer<ArrayBuffer>} */
 function section(id, ...parts) {

@@ -18,7 +18,11 @@ const TYPESCRIPT_NAME = /\.[cm]?tsx?$/;
 /** Matches an import that is not a path, such as "zod" or "node:fs". */
 const PACKAGE_IMPORT = /^[^./]/;
 
-/** Returns the files for `node --test`. @param {string[]} roots The directories with the tests. */
+/**
+ * Bundles each test file, and returns the paths of the bundles.
+ *
+ * @param {string[]} roots The directories with the tests.
+ */
 export async function buildTests(roots) {
   const scripts = findScripts(roots);
   const tests = selectTests(scripts);
@@ -114,6 +118,7 @@ function nestedPackageOf(path) {
 const packagesForNode = {
   name: "node",
   setup(build) {
+    // To find out whether a module could import a file, try to bundle that file alone.
     /** @type {Map<string, ReturnType<typeof tryBundle>>} */
     const trials = new Map();
     /** Returns true if the imported file goes into the bundle. @param {string} file */

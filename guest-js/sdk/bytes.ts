@@ -36,7 +36,7 @@ export function toHex(bytes: Bytes): string {
   return hex;
 }
 
-/** The caller checks the digits. */
+/** `hex` must be valid: this does not check it. */
 export function fromHex(hex: string): Bytes {
   let bytes = "";
   for (let at = 0; at < hex.length; at += 2) {
@@ -49,7 +49,7 @@ export function toUuid(bytes: Bytes): string {
   return host.fromKeyAs(UUID, bytes, 0) as string;
 }
 
-/** The caller checks the UUID. */
+/** `uuid` must be valid: this does not check it. */
 export function fromUuid(uuid: string): Bytes {
   return host.toKeyAs(UUID, uuid, "") ?? fromHex(uuid.replaceAll("-", ""));
 }
@@ -90,7 +90,7 @@ export function fromBase64(text: string): Uint8Array | undefined {
   }
 }
 
-/** Shows bytes in a message. It has no backslash, which nodes would escape again. */
+/** Formats bytes for an error message. It avoids backslashes, which nodes would escape again. */
 export function percentEncoded(bytes: Bytes): string {
   return bytes.replace(/[^\w .@-]/g, (byte) => `%${toHex(byte)}`);
 }

@@ -2,6 +2,8 @@
 //
 // A call is `"name"` or `{"name":arguments}`. The runtime decodes the usual calls by itself, which is much faster
 // (types/shape.ts). The library decodes the others, and explains each mistake.
+//
+// The library also adds *reserved* functions, `quorate.*`, for workers and for messages between services.
 
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal } from "./errors.ts";
@@ -19,13 +21,13 @@ const { inputCall, toJsonAs } = host;
 
 const NO_FIELDS = Object.freeze({});
 
-/** As `returns` of a reserved function: the handler returns finished JSON. */
+/** A marker for the `returns` of a reserved function, whose handler returns JSON that is already encoded. */
 export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, schema: () => ({}) });
 
 export interface NamedFunction extends ModuleFunction {
   /** The name for clients. */
   readonly name: string;
-  /** The JSON of a call, up to its arguments. */
+  /** The JSON of a call before its arguments: `{"name":`. */
   readonly start: Bytes;
   readonly handler: (cx: ReadContext, args: unknown) => unknown;
 }
@@ -95,7 +97,7 @@ export class Calls {
     return usual ?? this.decode(inputJson(this.kind, offset));
   }
 
-  /** Returns the call in the input with the module's own name, order of fields, and defaults. */
+  /** Encodes the call in the input again, in canonical form: without aliases, with ordered fields and defaults. */
   normalized(): Bytes {
     const call = this.read(0);
     const callee = call[0];
@@ -106,6 +108,7 @@ export class Calls {
     return host.toJson(this.encode(call));
   }
 
+  /** Decodes a call for which the runtime's fast path has given up, or throws a refusal that explains the mistake. */
   private decode(json: unknown): Call {
     if (this.unnamed) return [this.unnamed, this.decodeArguments(this.unnamed, json)];
     let names: string[] = [];
@@ -123,6 +126,7 @@ export class Calls {
     return [callee, this.decodeArguments(callee, content)];
   }
 
+  /** `content` is the JSON of the arguments. It is `undefined` for a call that is only a name. */
   private decodeArguments(callee: NamedFunction, content: unknown): unknown {
     const isValue = callee.form === "value";
     const given = isValue ? content : (content ?? NO_FIELDS);
@@ -130,12 +134,14 @@ export class Calls {
     const args = callee.name.startsWith("quorate.")
       ? callee.args.read(given)
       : convertWhole(callee.args.read, given, `a call of ${callee.name}`);
-    // A misspelt field is also a missing one, and its name is the better hint.
+    // Look for an unknown name first. A misspelt field is also a missing one, but the misspelling is the better hint.
     if (!isValue && isObject(content)) {
       const names = Object.keys(content);
-      if (args === BAD || names.length > callee.requiredFields) this.checkNames(callee, names);
+      // A valid call that has only its required fields cannot have an unknown one.
+      if (args === BAD || names.length > callee.requiredFields) this.refuseUnknownFields(callee, names);
     }
     if (args === BAD) {
+      // The value is inside `{"name":...}`, so the field path in the error begins with that name.
       if (isValue && callee !== this.unnamed) inside(callee.name);
       throw malformedPayload(this.kind, reason());
     }
@@ -157,7 +163,8 @@ export class Calls {
 
   /** Refuses a call whose key belongs to another partition. */
   private checkPartition(callee: NamedFunction, args: unknown): void {
-    // Even a command without a key relies on the place, because it may write data that belongs to any key.
+    // After a command of the author, the data depends on which partition this cluster is. `relyOnPlace` records that
+    // (place.ts). It does so even for a command without a key, because that command may write data of any key.
     if (this.kind === "command" && !callee.name.startsWith("quorate.")) {
       const place = relyOnPlace();
       if (callee.key) checkOwned(place, callee.key.of(args));
@@ -166,7 +173,7 @@ export class Calls {
     }
   }
 
-  private checkNames(callee: NamedFunction, names: string[]): void {
+  private refuseUnknownFields(callee: NamedFunction, names: string[]): void {
     const known = callee.args.fieldNames as ReadonlySet<string>;
     for (const name of names) {
       if (!known.has(name))
@@ -180,7 +187,13 @@ function encodeResult(callee: NamedFunction, result: unknown): Bytes {
   return encodeJson(callee.returns, synchronous(result), `the result of ${callee.name}`);
 }
 
-/** A user needs a function that is open to users, and a visitor a public one. A client fails only at `usersOnly`. */
+/**
+ * Refuses a sender who may not call the function:
+ *
+ * - A *user* has signed in. The function must be open to users, and its `allow`, if any, must return true.
+ * - A *visitor* has not signed in. The function must be `public`.
+ * - Any other sender is a *client*. The function must not be `usersOnly`.
+ */
 function checkSender(callee: NamedFunction, args: unknown, cx: ReadContext): void {
   const { definition } = callee;
   if (cx.user !== undefined) {

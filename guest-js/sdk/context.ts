@@ -1,4 +1,5 @@
-// The context `cx`, the first parameter of every handler: the sender, the time, and the place of the cluster.
+// The context `cx`, the first parameter of every handler: the sender, the time, and the *place* of the cluster,
+// which says which partition of which service it is.
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";
@@ -62,7 +63,7 @@ export class ReadContext {
     return storedPlace();
   }
 
-  /** Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions. */
+  /** Returns true if this partition owns the partition key. Always true without partitions. */
   owns(key: string | number | bigint): boolean {
     if (typeof key === "number" && !Number.isSafeInteger(key)) throw new RangeError(`${key} cannot be a key`);
     return owns(this.place, `${key}`);
@@ -78,18 +79,25 @@ export class ReadContext {
 
 /** The context of a command, timer or hook. Its changes take effect only if it ends without an exception. */
 export class Context extends ReadContext {
-  /** Once a command has read that there is no place, the cluster can no longer become one of several partitions. */
+  /**
+   * The place of this cluster, if it has one. A command that sees no place may write data for any partition key. So
+   * after such a read, the cluster can no longer become one of several partitions.
+   */
   override get place(): Place | undefined {
     return relyOnPlace();
   }
 
-  /** Returns a random UUID. It is unique, but not secret: the log has its seed. As a key, it belongs to this partition. */
+  /**
+   * Returns a random UUID. It is unique, but not secret, because its seed is in the log. Used as a partition key, it
+   * selects this partition.
+   */
   uuid(): string {
     return ownUuid("", 4);
   }
 
-  /** Returns a UUID that sorts by its millisecond. As a key, it belongs to this partition. */
+  /** Returns a UUID that sorts by its millisecond. Used as a partition key, it selects this partition. */
   uuidV7(): string {
+    // A UUID of version 7 begins with the milliseconds, in six bytes.
     return ownUuid(host.toIntegerKey(Math.floor(this.time), 6, false), 7);
   }
 
@@ -111,9 +119,9 @@ function ownUuid(start: Bytes, version: number): string {
 /** Sets the version in byte 6 and the variant in byte 8, as RFC 9562 requires. */
 function withVersion(bytes: Bytes, version: number): string {
   const marked = [
-    (bytes.charCodeAt(6) & 15) | (version << 4),
+    (bytes.charCodeAt(6) & 0x0f) | (version << 4),
     bytes.charCodeAt(7),
-    (bytes.charCodeAt(8) & 63) | 128,
+    (bytes.charCodeAt(8) & 0x3f) | 0x80,
   ];
   return toUuid(bytes.slice(0, 6) + String.fromCharCode(...marked) + bytes.slice(9));
 }

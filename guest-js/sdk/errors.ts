@@ -1,4 +1,4 @@
-// Application errors.
+// Application errors: the exceptions with which a module refuses a command or query.
 
 import { declare, registry } from "./registry.ts";
 import { BAD, wrongType } from "./types/mismatch.ts";
@@ -21,7 +21,7 @@ export class Refusal extends Error {
   static readonly MALFORMED_STATE = 0xffff_0002;
   /** An encoded key has more than 1,024 bytes. */
   static readonly KEY_TOO_LONG = 0xffff_0004;
-  /** A value has more than 1 MiB or 100 levels, or a job or message more than 128 KiB. */
+  /** A value has more than 1 MiB or 100 levels of nesting, or a job or message more than 128 KiB. */
   static readonly VALUE_TOO_LARGE = 0xffff_0005;
   /** The module does not have this migration. */
   static readonly NO_MIGRATION = 0xffff_0006;
@@ -45,11 +45,11 @@ export class Refusal extends Error {
   static readonly OUTBOX_FULL = 0xffff_000f;
   /** An operator has returned the message to its sender. It had no effect on the receiver. */
   static readonly RETURNED = 0xffff_0010;
-  /** The cluster has a different place, or has data that cannot become a partition. */
+  /** The cluster is not the expected partition, or has data that cannot become a partition. */
   static readonly WRONG_PLACE = 0xffff_0011;
   /** An operator's command does not fit the state of the messages between two partitions. */
   static readonly WRONG_PAIR_STATE = 0xffff_0012;
-  /** The new module needs the end of the background work on a table. A deployment waits for that by itself. */
+  /** The new module needs the background work on a table to finish first. A deployment waits for that by itself. */
   static readonly WORK_PENDING = 0xffff_0013;
 
   readonly code: number;
@@ -57,6 +57,7 @@ export class Refusal extends Error {
   /** Clients decide by the code, so never change its meaning. Your own codes are below 0xffff0000. */
   constructor(code: number, message: string) {
     super(message);
+    // `>>> 0` changes every number that is not an unsigned integer of 32 bits.
     if (code !== code >>> 0) throw new RangeError(`the code of an error has 32 bits, but is ${code}`);
     this.code = code;
   }

@@ -1,8 +1,8 @@
 // The WebAssembly exports of a module (docs/internals/module-abi.md).
 //
 // The host calls an export with a *tag*, which says what has happened, and with input bytes. The export decodes the
-// input, calls the module, and returns an *outcome*. Its first byte is 0 for a success, 1 for a refusal, or 2 for
-// work that continues in another step. The response, the error or the cursor follows.
+// input, calls the module, and returns an *outcome*. Its first byte is 0 for a success, 1 for a refusal (an application
+// error), or 2 for work that continues in another step. The response, the error or the cursor follows.
 
 import { toText, toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
@@ -27,6 +27,7 @@ const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "clo
 /** The response of a migration that leaves the data as it is. */
 const UNCHANGED = "unchanged";
 
+/** The tags that an export must tell apart. docs/internals/module-abi.md, "Input", has the fields of each. */
 const Tag = {
   command: 1,
   sessionCreated: 2,
@@ -34,14 +35,22 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
+  /** Check data whose indexes are repaired. The other tag of this export is for data from before that repair. */
   checkData: 10,
+  /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
+  /** After a deployment: the module's data has this session, but it has ended. */
   sessionGone: 13,
-  describe: 15,
+  /** Tell the next version of the module which indexes this one keeps. */
+  describeIndexes: 15,
+  /** List the collections with their types, for the check before a deployment. */
   describeTypes: 16,
+  /** Decode values and encode them again. The input begins with the position of their collection in that list. */
   rewriteValues: 17,
+  /** Show a key as text. The input begins with that position too. */
   showKey: 18,
   describeBackgroundWork: 19,
+  /** As `rewriteValues`, but old rows are not upgraded. */
   rewriteInOwnVersion: 20,
 } as const;
 
@@ -49,6 +58,7 @@ const Tag = {
 class Input {
   offset = 0;
 
+  /** Reads an unsigned integer of `width` bytes. */
   integer(width: number): number {
     return Number(host.fromLittleEndian(this.take(width), 0, width));
   }
@@ -58,6 +68,7 @@ class Input {
     return this.take(this.integer(4));
   }
 
+  /** Reads a count, and then that many names with their values. */
   capabilities(): sessions.CapabilityList {
     const text = () => host.fromUtf8(this.bytes());
     return Array.from({ length: this.integer(4) }, () => [text(), text()]);
@@ -67,6 +78,7 @@ class Input {
     return host.input(this.offset);
   }
 
+  /** Reads the rest as the argument of `init` or of a migration. */
   argument(): string {
     const text = toText(this.rest());
     if (text === undefined) throw malformedPayload("argument", "expected UTF-8");
@@ -79,7 +91,10 @@ class Input {
   }
 }
 
-/** Returns the outcome for a refusal. Only clients get names and fields, because nodes show errors as text. */
+/**
+ * Returns the outcome for a refusal, and throws any other error again. A client gets the name and the fields of an
+ * error as JSON. A node gets only the message, because it shows errors as text.
+ */
 function refused(error: unknown, isForClient: boolean): Bytes {
   if (!(error instanceof Refusal)) throw error;
   const payload =
@@ -100,7 +115,8 @@ function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   };
 }
 
-function call(calls: Calls, cx: ReadContext, offset: number): Bytes {
+/** Runs the command or query that begins at `offset` in the input, and returns its outcome. */
+function runCall(calls: Calls, cx: ReadContext, offset: number): Bytes {
   try {
     return calls.run(cx, offset);
   } catch (error) {
@@ -108,30 +124,33 @@ function call(calls: Calls, cx: ReadContext, offset: number): Bytes {
   }
 }
 
-/** Makes the handler for calls of users. The input has a length, the user as JSON, and the call. */
+/**
+ * Makes the handler for the calls of users, the people who have signed in. The input has the length of the user's JSON
+ * in four bytes, that JSON, and the call. For a visitor, who has not signed in, the JSON is `null`.
+ */
 function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler {
   return () => {
     const userLength = new Input().integer(4);
     const callOffset = 4 + userLength;
     const user = host.inputJson(4, userLength) as User | null;
     const isVisitor = user === null;
-    if (isVisitor) return call(calls, new UserContext(undefined, isVisitor), callOffset);
+    if (isVisitor) return runCall(calls, new UserContext(undefined, isVisitor), callOffset);
     const { id, claims = {} } = user;
     // Without a prototype, a claim such as `constructor` exists only if the token has it.
-    return call(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), callOffset);
+    return runCall(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), callOffset);
   };
 }
 
 /** Handles the calls of `quorate_apply` other than commands. Returns the response. */
-function event(module: Module, versions: StateVersions, cx: Context, tag: number, input: Input): Bytes {
+function runEvent(module: Module, versions: StateVersions, cx: Context, tag: number, input: Input): Bytes {
   const id = host.session() ?? "";
-  const created = (capabilities: sessions.CapabilityList) =>
+  const runCreatedHook = (capabilities: sessions.CapabilityList) =>
     synchronous(module.sessionCreated?.(cx, toUuid(id), sessions.byName(capabilities)));
   switch (tag) {
     case Tag.sessionCreated: {
       const capabilities = input.capabilities();
       sessions.begin(cx, id, capabilities);
-      created(capabilities);
+      runCreatedHook(capabilities);
       return "";
     }
     case Tag.sessionExpired: {
@@ -145,14 +164,16 @@ function event(module: Module, versions: StateVersions, cx: Context, tag: number
       return "";
     case Tag.timer: {
       const timer = { due: input.integer(8), key: input.bytes(), payload: input.rest() };
+      // The library has timers of its own, which remove the rest of an ended session.
       if (!sessions.continueEnd(cx, timer)) fireTimer(cx, timer);
       return "";
     }
     case Tag.sessionExists:
-      return sessions.adopt(cx, id, input.capabilities(), created);
+      return sessions.adopt(cx, id, input.capabilities(), runCreatedHook);
     case Tag.sessionGone:
       return sessions.forget(cx, id);
     case Tag.describeTypes:
+      // The first argument is the oldest state version whose data this module reads without a migration.
       return describeTypes(versions.upgradesFrom[0] ?? versions.current, module.dropped);
     case Tag.rewriteValues:
       return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: true });
@@ -169,15 +190,16 @@ function event(module: Module, versions: StateVersions, cx: Context, tag: number
 }
 
 /** Makes the handler that runs one step of a migration. */
-function migration(cx: Context, direction: "up" | "down", known: StateVersions) {
+function migration(cx: Context, direction: "up" | "down", versions: StateVersions) {
   return hook((tag, input) => {
     const from = input.integer(4);
     const to = input.integer(4);
     const cursor = tag === Tag.migrationStep ? readCursor(input) : undefined;
-    if (direction === "up" && known.upgradesFrom.includes(from)) return `\0${UNCHANGED}`;
-    const migrate = direction === "up" ? known.migrationFrom(from) : known.migrationDownTo(to);
-    const next = runStep(cx, migrate, { from, to, argument: input.argument() }, cursor);
-    return next === undefined ? "\0" : `\x02${next}`;
+    // Versions that differ only by upgrades of rows need no migration (state-versions.ts).
+    if (direction === "up" && versions.upgradesFrom.includes(from)) return `\0${UNCHANGED}`;
+    const migrate = direction === "up" ? versions.migrationFrom(from) : versions.migrationDownTo(to);
+    const nextCursor = runStep(cx, migrate, { from, to, argument: input.argument() }, cursor);
+    return nextCursor === undefined ? "\0" : `\x02${nextCursor}`;
   });
 }
 
@@ -188,6 +210,7 @@ function readCursor(input: Input): Bytes | undefined {
   return stepNumber === 0 ? undefined : cursor;
 }
 
+/** Returns the handler for each export. The library registers them with the runtime. */
 export function exportsOf(
   module: Module,
   versions: StateVersions,
@@ -196,7 +219,7 @@ export function exportsOf(
 ): QuorateRegistration["exports"] {
   const cx = Object.freeze(new Context());
   const readContext = Object.freeze(new ReadContext());
-  const otherEvent = hook((tag, input) => `\0${event(module, versions, cx, tag, input)}`);
+  const otherEvent = hook((tag, input) => `\0${runEvent(module, versions, cx, tag, input)}`);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {
       return `\0${convertPayload(kind, direction, commands, queries)}`;
@@ -205,11 +228,13 @@ export function exportsOf(
     }
   };
   const handlers: QuorateRegistration["exports"] = {
-    quorate_apply: (tag) => (tag === Tag.command ? call(commands, cx, 0) : otherEvent(tag)),
-    quorate_query: () => call(queries, readContext, 0),
+    quorate_apply: (tag) => (tag === Tag.command ? runCall(commands, cx, 0) : otherEvent(tag)),
+    quorate_query: () => runCall(queries, readContext, 0),
     quorate_init: hook((_, input) => {
-      // An argument that nobody reads need not be UTF-8.
-      const argument = module.init || partitioning.isUsed ? installPlace(input.argument()) : "";
+      // The argument may begin with this cluster's partition number, which `installPlace` stores and removes. An
+      // argument that nobody reads is not decoded, so it need not be UTF-8.
+      const readsArgument = module.init || partitioning.isUsed;
+      const argument = readsArgument ? installPlace(input.argument()) : "";
       synchronous(module.init?.(cx, argument));
       startSchedules();
       return "\0";
@@ -219,8 +244,9 @@ export function exportsOf(
     quorate_check_data: hook((tag, input) => `\0${checkData(input.rest(), tag === Tag.checkData)}`),
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),
+    // `prepare` gets the previous version's description of its indexes, and the cursor of the step.
     _quorate_prepare: hook((tag, input) =>
-      tag === Tag.describe ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest()),
+      tag === Tag.describeIndexes ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest()),
     ),
   };
   // Without these exports, nodes refuse users before anything reaches the log.

@@ -1,4 +1,7 @@
 // Commands and queries, as the author of a module declares them.
+//
+// There are three kinds of senders: a *client* is a program of the author, a *user* is a person who has signed in, and
+// a *visitor* is a person who has not.
 
 import type { Context, ReadContext, User } from "./context.ts";
 import { type KeyField, keyField } from "./place.ts";
@@ -21,6 +24,7 @@ type Sent<A extends Args> = A extends AnyType
     ? ObjectOf<A, "optional" | "default">
     : never;
 
+/** `C` is the context, `A` the arguments, `R` the result, and `U` the value of `usersOnly`. */
 export interface FunctionDefinition<C, A extends Args, R, U extends boolean = boolean> {
   /** A comment for generated clients and the console. */
   description?: string;
@@ -54,6 +58,7 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly form: "none" | "fields" | "value";
   /** The number of fields that a client must send. */
   readonly requiredFields: number;
+  /** The argument that selects the partition. */
   readonly key: KeyField | undefined;
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
@@ -66,6 +71,7 @@ const noResult = new Type<undefined>({
   shape: [Kind.maybe, OTHER, undefined],
 });
 
+/** Checks a definition, and builds the function. `command` and `query` share this. */
 function declared<Kind, C, A extends Args, R, U extends boolean>(
   kind: Kind,
   definition: FunctionDefinition<C, A, R, U>,

@@ -20,18 +20,18 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   queries?: Q;
   /** The messages that the module accepts from other services and partitions. */
   messages?: Record<string, MessageHandler>;
-  /** The only client that may carry messages, on a cluster with identities. By default `relay`. */
+  /** The only client that may carry messages between services, on a cluster with identities. By default `relay`. */
   relay?: string;
   /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
   stateVersion?: number;
   /**
-   * Converts the data of each of these state versions to the present one, while commands wait. Only one migration
+   * Converts the data of each of these state versions to the current one, while commands wait. Only one migration
    * runs. If it includes the work of later ones, `to` says how far it goes.
    */
   migrateFrom?: Record<number, Migration | { to: number; migrate: Migration }>;
-  /** Converts the present data back to each of these state versions, for a rollback. `from` is like `to` above. */
+  /** Converts the current data back to each of these state versions, for a rollback. `from` is like `to` above. */
   migrateDownTo?: Record<number, Migration | { from: number; migrate: Migration }>;
-  /** Collections, timers and fields of another version whose data this module drops: `"cards.remark"`. */
+  /** Collections, timers and fields of another version whose data a deployment may lose, such as `"cards.remark"`. */
   dropped?: string[];
   /** Runs when a cluster installs the module, but not at an upgrade. */
   init?: (cx: Context, argument: string) => Ignored;
@@ -39,7 +39,7 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   sessionCreated?: (cx: Context, session: string, capabilities: Capabilities) => Ignored;
   /** Runs after a session has ended. After an exception, it runs again later. */
   sessionExpired?: (cx: Context, session: string, reason: SessionEnd, capabilities: Capabilities) => Ignored;
-  /** Runs when a client has acknowledged its requests up to this number. */
+  /** Runs when a client has acknowledged the module's requests up to this number. */
   requestAcknowledged?: (cx: Context, session: string, upTo: number) => Ignored;
 }
 

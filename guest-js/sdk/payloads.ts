@@ -1,5 +1,6 @@
-// The two JSON functions. Payloads are JSON already, but the HTTP API uses these functions to refuse a bad
-// request before the log, and a deployment uses them to find changes that break clients.
+// The exports `quorate_payload_from_json` and `quorate_payload_to_json`, which convert between JSON and a module's own
+// encoding. Payloads in TypeScript are JSON already. But the HTTP API uses these exports to refuse a bad call before it
+// reaches the log, and a deployment uses them to find changes that break clients.
 
 import { toText } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
@@ -20,6 +21,10 @@ export function inputJson(what: string, offset: number): unknown {
   }
 }
 
+/**
+ * Converts the payload in the input. `kind` is 1 for a command, 2 for its response, 3 for a query, 4 for its answer,
+ * 5 for a request to a client, and 6 for an application error.
+ */
 export function convertPayload(
   kind: number,
   direction: "from-json" | "to-json",
@@ -33,6 +38,7 @@ export function convertPayload(
       return queries.normalized();
     case 2:
     case 4:
+      // Only checks that this is JSON.
       if (direction === "from-json") inputJson(kind === 2 ? "response" : "answer", 0);
       return host.input(0);
     case 5:
@@ -44,6 +50,7 @@ export function convertPayload(
   }
 }
 
+/** Checks a request, and encodes it again. The request for a typed job passes unchanged. */
 function convertRequest(): Bytes {
   const input = host.input(0);
   if (registry.jobs.some(({ tag }) => input.startsWith(`{"${tag}":`))) return input;
@@ -54,12 +61,14 @@ function convertRequest(): Bytes {
   return host.toJson(type.write(request));
 }
 
+/** Converts a JSON string to the payload of an error. */
 function errorPayload(): Bytes {
   const message = inputJson("error", 0);
   if (typeof message !== "string") throw malformedPayload("error", "expected a string");
   return host.toUtf8(message);
 }
 
+/** Returns the message of an error. Its payload is the message itself, or JSON for an error of `defineError`. */
 function errorMessage(): string {
   const text = toText(host.input(0));
   if (text === undefined) throw malformedPayload("error", "expected UTF-8");

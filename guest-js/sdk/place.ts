@@ -1,4 +1,5 @@
-// The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md, "Partitions").
+// The *place* of a cluster in its service, such as `bank 2 of 4`, and the partition of a key
+// (docs/internals/module-abi.md, "Partitions").
 //
 // A service can be split into partitions. Each is a cluster of its own, and owns the keys that hash to its number.
 // A cluster is in one of three states:
@@ -7,8 +8,8 @@
 // - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1.
 // - *placed*: it has stored its place, which never changes.
 //
-// An installation leaves a cluster unused or placed. The first write that depends on the place makes an unused
-// cluster single (`relyOnPlace`), and the command `quorate.place` makes it placed (`setPlace`).
+// An *installation*, which runs `init`, leaves a cluster unused or placed. The first write that depends on the place
+// makes an unused cluster single (`relyOnPlace`), and the command `quorate.place` makes it placed (`setPlace`).
 
 import { Refusal } from "./errors.ts";
 import { type Bytes, host } from "./runtime.ts";
@@ -35,7 +36,7 @@ export interface Place {
 export const placeType = t.object({ service: t.string(), partition: t.u32(), count: t.u32() });
 const places = valuesOf<Place>("quorate", placeType);
 
-/** `isUsed` is true if the module has a key, a message or an outbox. */
+/** `isUsed` is true if the module has a partition key, a message or an outbox. `start` sets it. */
 export const partitioning = { isUsed: false };
 
 /** The field of a function's arguments, or of a message, that selects the partition. */
@@ -66,12 +67,16 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
 function canSelectPartition(type: AnyType): boolean {
   if (!type.key) return false;
   const stored = storedType(type);
+  // A key type that is described by an object is either an enum, which is a string, or a tuple.
   if (typeof stored !== "string") return !("tuple" in stored);
   // A timestamp is a different number in JSON and in the module, so `cx.owns` could not find its partition.
   return !["bool", "null", "timestamp"].includes(stored);
 }
 
-/** FNV-1a with `A` to `Z` in lower case, and then the finalizer of MurmurHash3. This never changes. */
+/**
+ * Hashes a partition key: FNV-1a, and then the finalizer of MurmurHash3. The letters `A` to `Z` (65 to 90) count as
+ * lower case. The result decides where data is stored, so it must never change.
+ */
 export function hashOf(key: Bytes): number {
   let hash = 0x811c9dc5;
   for (let at = 0; at < key.length; at++) {
@@ -100,7 +105,10 @@ export function relyOnPlace(): Place | undefined {
   return place;
 }
 
-/** At an installation: stores the place, if the argument is one of `placedArgument`. Returns the argument for `init`. */
+/**
+ * Runs at an installation, and returns the argument for the author's `init`. If `argument` begins with a place
+ * (see `placedArgument`), this stores the place and strips it off. Otherwise it marks the cluster as unused.
+ */
 export function installPlace(argument: string): string {
   if (!partitioning.isUsed) return argument;
   if (!argument.startsWith(PLACE_KEY)) {
@@ -112,7 +120,7 @@ export function installPlace(argument: string): string {
   return rest.join("\0");
 }
 
-/** Returns the argument of an installation that stores the place before `init` gets `argument`. */
+/** Puts a place in front of the argument of an installation. `installPlace` takes the two apart again. */
 export const placedArgument = (place: Place, argument = "") =>
   `${PLACE_KEY}${JSON.stringify(place)}\0${argument}`;
 
@@ -128,8 +136,8 @@ export function owns(place: Place | undefined, key: string): boolean {
 
 export function checkOwned(place: Place | undefined, key: string): void {
   if (place === undefined || owns(place, key)) return;
-  const right = `partition ${partitionOf(key, place.count)} of ${place.count}`;
-  throw new Refusal(Refusal.WRONG_PARTITION, `the key belongs to ${right}, and this is ${placeText(place)}`);
+  const owner = `partition ${partitionOf(key, place.count)} of ${place.count}`;
+  throw new Refusal(Refusal.WRONG_PARTITION, `the key belongs to ${owner}, and this is ${placeText(place)}`);
 }
 
 /** Throws unless the cluster can act as `wanted`. Without a stored place, it can act only as partition 1 of 1. */
@@ -156,6 +164,7 @@ export function setPlace(place: Place): void {
     checkPlace(place, stored);
     return;
   }
+  // A single cluster that has no data at all can still become any partition.
   if (count > 1 && !host.has(UNUSED_KEY) && hasData()) {
     throw wrongPlace(
       `the cluster cannot become ${placeText(place)}: it has data that may belong to other partitions`,

@@ -1,4 +1,5 @@
-// Everything that the top-level code of a module declares, in order.
+// Everything that the top-level code of a module declares, in order. Functions such as `map` and `defineError` add
+// to the registry, and the library reads it to build the schema and to dispatch timers and hooks.
 
 import type { ErrorClass } from "./errors.ts";
 import type { OutboxInterface } from "./messages/outbox.ts";
@@ -13,9 +14,11 @@ interface Registry {
   collections: Collection[];
   timers: Timers<unknown>[];
   schedules: Schedule[];
+  /** The types of all stored data, for the check before a deployment. */
   stored: Stored[];
   errors: ErrorClass[];
   requests: Requests<unknown>[];
+  /** Only typed jobs. */
   jobs: JobsInterface[];
   outboxes: OutboxInterface[];
 }

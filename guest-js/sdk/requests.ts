@@ -1,4 +1,4 @@
-// Messages from the module to the sessions of clients.
+// *Requests*: messages from the module to the sessions of clients.
 
 import type { Context } from "./context.ts";
 import { declare, registry } from "./registry.ts";
@@ -36,6 +36,7 @@ export class Requests<T> {
 }
 
 export function sendRequest(sessions: readonly string[], payload: Bytes): void {
+  // The effect 1 sends a request. It has the number of sessions, their ids, and the payload.
   emit(`\x01${host.toLittleEndian(sessions.length, 4)}${sessions.map(uuid.key.encode).join("")}${payload}`);
 }
 

@@ -15,7 +15,12 @@ import { Definitions, type JsonSchema } from "./types/definitions.ts";
 
 const NULL = { type: "null" };
 
-/** Returns both parts. The build joins them. */
+/**
+ * Returns both parts, which the build joins. `handlers` receive the messages of other clusters.
+ *
+ * Clients send commands, queries and the results of jobs. They receive *responses* to commands, *answers* to queries,
+ * errors, jobs, and the *requests* that the module sends to sessions.
+ */
 export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): object {
   const sent = new Definitions("sent");
   const received = new Definitions("received");
@@ -23,28 +28,30 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
   const query = callsSchema(queries, sent);
   const responses = resultsSchema(commands, received);
   const answers = resultsSchema(queries, received);
+  // A module has either one kind of request, which is sent as it is, or several, each as `{"VARIANT": request}`.
   const requests = registry.requests.map(({ variant, payload }) =>
     variant === undefined ? payload.schema(received) : closed(payload.schema(received)),
   );
+  const requestsHaveVariants = registry.requests[0]?.variant !== undefined;
   const errors = registry.errors.map(({ definition }) => ({
     ...definition,
     fields: definition.fields.schema(received),
   }));
-  const jobPayloads = schemaForEachJobs(({ payload }) => payload.schema(received));
-  const jobResults = schemaForEachJobs(({ returns }) => returns?.schema(sent) ?? NULL);
+  const jobPayloads = perJobCollection(({ payload }) => payload.schema(received));
+  const jobResults = perJobCollection(({ returns }) => returns?.schema(sent) ?? NULL);
   const messages = partitioning.isUsed ? messagesSchema(handlers, sent) : undefined;
   const outboxes = partitioning.isUsed ? outboxesSchema(received) : undefined;
-  // This runs last, because a type of the module may have taken the name.
-  const named = (schema: JsonSchema, name: string, description: string) => {
+  // Turns a `oneOf` into a named type for generated clients, unless a type of the module has that name. So call it only
+  // after all other schemas have registered their types.
+  const asNamedType = (schema: JsonSchema, name: string, description: string) => {
     const isTaken = sent.has(name) || received.has(name);
     if (isTaken || !("oneOf" in schema)) return schema;
     return sent.refer(name, () => ({ ...schema, description }));
   };
-  const hasVariants = registry.requests[0]?.variant !== undefined;
   return {
     sent: {
-      command: named(command, "Command", "A command."),
-      query: named(query, "Query", "A query."),
+      command: asNamedType(command, "Command", "A command."),
+      query: asNamedType(query, "Query", "A query."),
       "job-results": jobResults,
       messages,
       $defs: sent.schemas,
@@ -53,7 +60,7 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
       response: responses.all,
       answer: answers.all,
       results: { command: responses.byName, query: answers.byName },
-      request: hasVariants ? { oneOf: requests } : (requests[0] ?? NULL),
+      request: requestsHaveVariants ? { oneOf: requests } : (requests[0] ?? NULL),
       errors,
       jobs: jobPayloads,
       outboxes,
@@ -63,9 +70,9 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
 }
 
 /** Returns a schema for each collection of typed jobs, by its name, or `undefined` if there is no such collection. */
-function schemaForEachJobs(schemaOf: (jobs: JobsInterface) => JsonSchema) {
+function perJobCollection(schemaOfJobs: (jobs: JobsInterface) => JsonSchema) {
   if (registry.jobs.length === 0) return undefined;
-  return Object.fromEntries(registry.jobs.map((jobs) => [jobs.name, schemaOf(jobs)]));
+  return Object.fromEntries(registry.jobs.map((jobs) => [jobs.name, schemaOfJobs(jobs)]));
 }
 
 /** Forbids unknown fields. */
@@ -73,7 +80,10 @@ function closed(schema: JsonSchema): JsonSchema {
   return { ...schema, additionalProperties: false };
 }
 
-/** Returns the schema of all commands, or of all queries. */
+/**
+ * Returns the schema of all commands, or of all queries. A call is `"NAME"` if its function has no argument, and
+ * otherwise `{"NAME": argument}`. If the only function is `unnamed`, a call is just the argument.
+ */
 function callsSchema({ functions, unnamed }: Calls, sent: Definitions): JsonSchema {
   if (unnamed) return { ...argumentSchema(unnamed, sent), ...accessOf(unnamed) };
   const variants = [...functions.values()].map((callee) => {
@@ -107,16 +117,16 @@ function accessOf(callee: NamedFunction): JsonSchema {
   };
 }
 
-/** Returns the schema of any function's result, and that of each function by its name. */
+/** Returns a schema that fits the result of any function (`all`), and one for each function (`byName`). */
 function resultsSchema({ functions, unnamed }: Calls, received: Definitions) {
   const byName = new Map<string, JsonSchema>();
-  const byJson = new Map<string, JsonSchema>();
+  const distinctByJson = new Map<string, JsonSchema>();
   for (const { name, returns } of functions.values()) {
     const schema = returns.schema(received);
     byName.set(name, schema);
-    byJson.set(host.toJson(schema), schema);
+    distinctByJson.set(host.toJson(schema), schema);
   }
-  const distinct = [...byJson.values()];
+  const distinct = [...distinctByJson.values()];
   return {
     all: distinct.length > 1 ? { anyOf: distinct } : (distinct[0] ?? NULL),
     byName: unnamed ? {} : Object.fromEntries(byName),

@@ -1,4 +1,5 @@
-// Hands a module to the runtime. The build calls `start` after the top-level code of the module.
+// Hands a module to the runtime (runtime/host.d.ts), with its manifest, schema and exports. The build calls `start`
+// after the top-level code of the module.
 
 import "./console.ts";
 import { Calls } from "./calls.ts";
@@ -18,6 +19,7 @@ import { VERSION } from "./version.ts";
 interface Settings {
   name: string;
   version: string;
+  /** Whether the module refuses unknown fields. Absent if the author has not chosen. */
   strict?: boolean;
 }
 
@@ -25,6 +27,7 @@ export function start(module: Module, { name, version, strict }: Settings): void
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
+  // Each collection of typed jobs gets a command, with which its workers report.
   for (const { tag, report } of registry.jobs) commands.reserve(tag, report);
   const queries = new Calls("query", module.queries);
   const handlers = handlersByName(module.messages);

@@ -1,5 +1,8 @@
 // Tests a module in the simulator, which has the state machine and the engine of a node, and virtual time.
 // Every operation runs twice, so a result that depends on a top-level variable fails the test.
+//
+// The simulator is a separate process. A *step* is one request to it, such as a call or an advance of the time. Its
+// answers have times in microseconds, and bytes in hexadecimal.
 
 import { dirname, join, resolve } from "node:path";
 import { fromHex } from "./bytes.ts";
@@ -22,6 +25,7 @@ export { SimulationError, Trap } from "./test/failures.ts";
 export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
 export type { JobAttempt, LogLine };
 
+/** An async method for each command or query. The argument is optional if `{}` would be a valid one. */
 type Methods<Functions> = {
   readonly [Name in keyof Functions]: Functions[Name] extends ModuleFunction<string, infer I, infer R>
     ? (...args: Record<never, never> extends I ? [args?: I] : [args: I]) => Promise<R>
@@ -47,14 +51,17 @@ export interface SimulationOptions extends ModuleOptions {
   time?: number;
 }
 
-/** A simulated cluster, which an upgrade keeps. */
+/** The state of a simulated cluster. All its clients share this object, also across upgrades. */
 interface Cluster {
   readonly id: number;
+  /** Milliseconds since 1970. */
   time: number;
+  /** The fuel of the last step. */
   fuel: number;
   readonly logs: LogLine[];
 }
 
+/** Who sends a call. Without either field, it is a client without a session. */
 interface Sender {
   session?: string;
   user?: { id: string; claims: Record<string, Json> } | "visitor";
@@ -65,6 +72,7 @@ const JOBS_AT_ONCE_MAX = 10_000;
 
 let lastClusterId = 0;
 
+/** Returns the path of the compiled module. `quorate module test` sets `QUORATE_MODULE`. */
 function pathOf({ module }: ModuleOptions): string {
   const main = environment("QUORATE_MODULE");
   if (module === undefined) return main;
@@ -116,6 +124,7 @@ export class Client<C extends Commands, Q extends Queries> {
   private methods(step: "call" | "query", calls: Calls): unknown {
     const methods = [...calls.functions].map(([key, callee]) => {
       const method = async (given: unknown) => {
+        // The argument is a single value, or an object with fields, which the test may leave out.
         const args = callee.form === "value" ? given : (given ?? {});
         const result = await this.send(step, stringify(calls.encode([callee, args])));
         return decode(callee.returns, parse(result));
@@ -130,20 +139,25 @@ export class Client<C extends Commands, Q extends Queries> {
 export class Session<C extends Commands, Q extends Queries> extends Client<C, Q> {
   /** The same as `cx.session` in the module. */
   readonly id: string;
-  private readonly session: string;
+  /** The same id as the simulator names it: in hexadecimal, without hyphens. */
+  private readonly hexId: string;
   /** The numbers of the requests that `receive` has returned. */
   private readonly received = new Set<number>();
 
   constructor(module: Module<C, Q>, cluster: Cluster, session: string) {
     super(module, cluster, { session });
-    this.session = session;
+    this.hexId = session;
     this.id = session.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
 
-  /** Returns the new jobs or requests of one kind, oldest first. Acknowledges them up to one of another kind. */
+  /**
+   * Returns the new jobs or requests of one kind, oldest first. Also acknowledges them, as far as no earlier request of
+   * another kind is still waiting for its own `receive`.
+   */
   async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
+    // In a module with several kinds, a request is `{"VARIANT": request}`.
     const { variant, payload: type } = "requests" in kind ? kind.requests : kind;
-    const pending = (await this.step({ step: "requests", session: this.session })) as {
+    const pending = (await this.step({ step: "requests", session: this.hexId })) as {
       id: number;
       payload: string;
     }[];
@@ -162,18 +176,18 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
       if (!this.received.has(id)) break;
       upTo = id;
     }
-    if (upTo !== undefined) await this.step({ step: "acknowledge", session: this.session, id: upTo });
+    if (upTo !== undefined) await this.step({ step: "acknowledge", session: this.hexId, id: upTo });
     return requests as T[];
   }
 
   /** Ends the session as its client would. */
   async close(): Promise<void> {
-    await this.step({ step: "close", session: this.session });
+    await this.step({ step: "close", session: this.hexId });
   }
 
   /** Ends the session as if its client had died. */
   async expire(): Promise<void> {
-    await this.step({ step: "expire", session: this.session });
+    await this.step({ step: "expire", session: this.hexId });
   }
 }
 
@@ -184,7 +198,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return this.cluster.time;
   }
 
-  /** The fuel of the last step. */
+  /** The fuel of the last step: a count of the instructions that the module has executed. */
   get fuel(): number {
     return this.cluster.fuel;
   }
@@ -194,6 +208,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return this.cluster.logs;
   }
 
+  /** Returns a sender who has signed in with this id, and whose token has these claims. */
   asUser(id: string, claims: Record<string, Json> = {}): Client<C, Q> {
     return new Client(this.module, this.cluster, { user: { id, claims } });
   }
@@ -214,16 +229,17 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     { interface: jobs }: TypedJobs<J, R>,
     handler: (payload: J, job: JobAttempt) => NoInfer<R | Promise<R>>,
   ): Promise<J[]> {
+    // Open the session of a worker. If the jobs accept only one client, take its name.
     const capabilities: Record<string, string> = { [WORK_ON]: jobs.name };
     if (jobs.worker !== undefined) capabilities["quorate.client"] = jobs.worker;
     const session = await this.session(capabilities);
-    const type = t.object({
+    const jobType = t.object({
       id: t.u64(),
       key: t.string(),
       attempt: t.u32(),
       payload: jobs.payload as AnyType,
     });
-    const requests = new Requests(type, { variant: jobs.tag });
+    const requests = new Requests(jobType, { variant: jobs.tag });
     const payloads: J[] = [];
     try {
       for (;;) {

@@ -1,4 +1,5 @@
-// Mistakes in top-level code end the build.
+// Tests that mistakes in the top-level code of a module end its build. That code runs during the build, where it
+// declares collections, errors and schedules.
 
 import assert from "node:assert/strict";
 import { rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -13,6 +14,7 @@ test("a mistake in top-level code ends the build, and is named", () => {
   quorate("new", project, "--language", "ts");
   symlinkSync(resolve("node_modules"), join(project, "node_modules"));
   rmSync(join(project, "tests"), { recursive: true });
+  // Each case has a line of code, in which `q` is the library, and the expected error.
   const cases: [string, RegExp][] = [
     ["Date.now();", /only in handlers|top-level/],
     [

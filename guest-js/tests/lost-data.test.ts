@@ -1,4 +1,7 @@
-// Deployments that would lose data, and their remedies.
+// Tests deployments that would lose data, and their remedies.
+//
+// modules/board-2.ts renames most collections of modules/board-1.ts. The argument of its migration selects a mistake:
+// "forgetful" ends the migration early, and "twice" renames two collections to the same name.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -31,10 +34,11 @@ test("a rename overwrites nothing", async () => {
 
 test("sequences, items, jobs and timers can be renamed", async () => {
   const sim = await (await filled()).upgrade(board2, { module: "board-2" });
+  // `look` returns the next number of the sequence, the item, and the payload of the job.
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);
   const names = (await sim.data()).map(([key]) => key.split("\0")[0]);
   assert.deepEqual([...new Set(names)], ["letters", "numbers", "slogan"]);
-  // `look` has cancelled the timer 11. The timer 12 repeats under its new name.
+  // `look` has cancelled the timer 11. The timer 12 (0x0c) repeats under its new name.
   await sim.advance(1500);
   assert.deepEqual(
     (await sim.timers()).map(({ key }) => key),

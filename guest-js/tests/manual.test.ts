@@ -1,5 +1,5 @@
-// Follows docs/start/typescript.md. A block of code goes into the file that its first line names.
-// The modules of the README and of docs/build/ are built beside it.
+// Follows the tutorial docs/start/typescript.md as a reader would, and runs the tests that it contains. Each block of
+// code goes into the file that its first line names. The examples of the README and of docs/build/ are built too.
 
 import assert from "node:assert/strict";
 import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -9,9 +9,11 @@ import { inRepository, quorate } from "./cli.ts";
 
 const project = resolve("target/manual/tools");
 
+/** Applies a `diff` block, in which a line ` ...` separates the hunks. */
 function applyDiff(file: string, diff: string) {
   let text = readFileSync(file, "utf8");
   for (const hunk of diff.trimEnd().split("\n ...\n")) {
+    // Without its "+" lines, a hunk is the old text. Without its "-" lines, it is the new text.
     const without = (sign: string) =>
       hunk
         .split("\n")
@@ -35,6 +37,7 @@ test("the code of the manual compiles, and passes its tests", () => {
     /^```(ts|diff)\n ?\/\/ ([\w./]+)[^\n]*\n(.*?)^```/gms,
   )) {
     if (language === "diff") {
+      // The tutorial keeps the old version, to test the upgrade from it.
       cpSync(module, join(project, "tests/modules/v1.ts"));
       applyDiff(join(project, file), code);
     } else {
@@ -42,6 +45,7 @@ test("the code of the manual compiles, and passes its tests", () => {
       appendFileSync(join(project, file), code);
     }
   }
+  // In the other pages, a block that begins with `import` is a whole module.
   const pages = ["data", "jobs", "messages", "migrations", "users"].map((page) => `docs/build/${page}.md`);
   const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {

@@ -1,5 +1,11 @@
-// Partitions, and messages between services. In modules/orders.ts, the amount of a charge decides whether its receiver
-// takes it, refuses it or traps.
+// Tests partitions, and messages between services.
+//
+// In modules/orders.ts, `buy` sends a charge to the service `billing`, through an outbox with room for three. The
+// amount decides what the receiver does: 0 cents trap, more than 5,000 are refused, and 2,000 write as many rows.
+// After a refusal of 10,000, the sender tries again with 1 cent.
+//
+// A *relay* carries messages with the reserved calls `quorate.*`, which some tests send by hand. A *pair* is the queue
+// from one partition to another. A cluster's *place* says which partition of which service it is.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -20,34 +26,36 @@ async function start(sender = "orders") {
   return { services, shop, billing };
 }
 
-// sim/tests/sim/partitions.rs runs the same steps with the template in Rust.
+// Replays tests/messages.json. sim/tests/sim/partitions.rs runs the same steps with the template in Rust.
 test("calls give the same answers and stored bytes as in Rust", async () => {
   const sims = [
     await simulate(bank, { module: "partitioned" }),
     await simulate(bank, { module: "partitioned" }),
   ];
   const steps = JSON.parse(readFileSync("tests/messages.json", "utf8"));
-  // Marks and times have 16 digits. They depend on the position in the log, so they differ from those in the file.
+  // Marks (the random ids of messages) and times have 16 digits. They depend on the position in the log, so they
+  // differ from those in the file.
   const VARYING = /[0-9a-f]{16}/g;
-  // For each such value in the file, the one that this run had in the same position when it first appeared.
-  const own = new Map<string, string>();
+  // Maps each such value of the file to the one of this run. `translate` applies that to the file's JSON.
+  const ourValues = new Map<string, string>();
   const translate = (json: unknown) =>
-    JSON.stringify(json).replace(VARYING, (theirs) => own.get(theirs) ?? theirs);
-  const text = (bytes: string) => Buffer.from(bytes, "latin1").toString();
+    JSON.stringify(json).replace(VARYING, (theirs) => ourValues.get(theirs) ?? theirs);
+  const decodeUtf8 = (bytes: string) => Buffer.from(bytes, "latin1").toString();
   // A step is a `call` or a `query` with its result `ok` or its error, or it lists the stored `data`.
   for (const { partition, call, query, data, ok, code, error } of steps) {
     const sim = sims[partition - 1] as (typeof sims)[0];
     const result = data
-      ? sim.data().then((entries) => JSON.stringify(entries.map((entry) => entry.map(text))))
+      ? sim.data().then((entries) => JSON.stringify(entries.map((entry) => entry.map(decodeUtf8))))
       : sim.send(call ? "call" : "query", translate(call ?? query));
     if (code !== undefined) {
       await assert.rejects(result, { code, message: error });
       continue;
     }
+    // Learn the values that appear for the first time. They come in the same order in both results.
     const ours = (await result).match(VARYING) ?? [];
     const inFile = JSON.stringify(data ?? ok).match(VARYING) ?? [];
     for (const [at, theirs] of inFile.entries()) {
-      if (!own.has(theirs)) own.set(theirs, ours[at] ?? "");
+      if (!ourValues.has(theirs)) ourValues.set(theirs, ours[at] ?? "");
     }
     assert.equal(await result, translate(data ?? ok));
   }
@@ -74,6 +82,7 @@ test("a refusal undoes the handler, and comes back to the sender", async () => {
 
 test("a trap stops the pair after the messages before it, and a full outbox refuses", async () => {
   const { services, shop, billing } = await start();
+  // The second message traps, so the third waits behind it.
   for (const cents of [1, 0, 1]) await shop.call.buy({ order: 7n, cents });
   await assert.rejects(shop.call.buy({ order: 7n, cents: 1 }), { code: Refusal.OUTBOX_FULL });
   await assert.rejects(services.deliver(), /have stopped: panicked/);
@@ -83,6 +92,7 @@ test("a trap stops the pair after the messages before it, and a full outbox refu
 
 test("a refusal is sent again while the outbox is full", async () => {
   const { services, shop } = await start();
+  // The first message is refused, and its repetition is a fourth one in an outbox for three.
   for (const cents of [10_000, 1, 1]) await shop.call.buy({ order: 7n, cents });
   await services.deliver();
   assert.equal(await services.waiting(), 0);
@@ -112,6 +122,7 @@ test("messages for the former partitions of a receiver are returned without it",
       await sim.send("call", JSON.stringify({ [`quorate.${name}`]: { service: "billing", ...args } })),
     );
   await sim.call.buy({ order: 7n, cents: 1 });
+  // The message is routed while the receiver has one partition, and still waits when it has two.
   await send("route", { count: 1, limit: 1 });
   assert.match((await send("route", { count: 2, limit: 1 })).stopped, /now has 2 partitions/);
   await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
@@ -155,12 +166,14 @@ test("new UUIDs belong to their partition", async () => {
 });
 
 test("init knows the place, and without one it keeps the cluster from becoming a partition", async () => {
+  // `init` stores its argument for those of the orders 1 to 4 that its partition owns.
   const options = { module: "orders", argument: "old\0é" };
   const shop = await new Services().add("orders", orders, { ...options, partitions: 3 });
   for (const order of [1n, 2n, 3n, 4n]) assert.equal(await shop.query.state(order), options.argument);
   const data = await Promise.all(shop.partitions.map((partition) => partition.data()));
   assert.equal(data.flat().filter(([key]) => key.startsWith("states")).length, 4);
 
+  // A single cluster has stored all four, so it cannot become one of two partitions.
   const place = '{"quorate.place":{"service":"orders","partition":1,"count":2}}';
   await assert.rejects((await simulate(orders, options)).send("call", place), { code: Refusal.WRONG_PLACE });
 });
@@ -196,6 +209,7 @@ test("a receiver that has taken a returned message takes none twice", async () =
   await send(shop, "return", { ...to, "up-to": 1, "without-receiver": true });
   const { stopped } = await send(shop, "acknowledge", await deliver());
   assert.match(stopped, /^the receiver is back.* 1 to 1 were given up without the receiver/);
+  // After the operator has resumed the pair, the other two count as done, and the refusal of the third comes back.
   await send(shop, "resume", to);
   const { done, waiting } = await send(shop, "acknowledge", await deliver());
   assert.equal(done.number, 3);

@@ -1,10 +1,12 @@
-// Compares a module with Node.js.
+// Compares a module with Node.js. Each function in `same` runs both here and inside the module, and must give the same
+// JSON. Each function in `refused` must make the module trap.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate, Trap } from "quorate/test";
 import module, { refused, same } from "./modules/node.ts";
 
+// A module always runs in UTC.
 process.env.TZ = "UTC";
 
 for (const [name, inNode] of Object.entries(same)) {

@@ -1,5 +1,5 @@
 // Pages with a fixed end, `until`, as a live list uses them. A cursor is the hexadecimal key of a page's last item.
-// `guest-sdk/tests/collections/pages.rs` expects the same cursors.
+// `guest-sdk/tests/collections/pages.rs` expects the same cursors. In modules/pages.ts, the limit of a page is 2.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -48,7 +48,7 @@ for (const view of ["up", "down", "odd"] as const) {
       const shown: number[] = [];
       for (let at = 0; at < ends.length; at++) {
         const { items, next } = await sim.query.page({ view, after: ends[at - 1], until: ends[at] });
-        // The page has grown too large, and is split.
+        // A different end means that the page has grown too large, and was split.
         if (next !== ends[at]) ends.splice(at, 0, next);
         shown.push(...items);
       }

@@ -1,4 +1,5 @@
-// `insert` and `patch`. `guest-sdk/tests/collections/rows.rs` expects the same ids and bytes.
+// `insert`, which generates the key of a new row, and `patch`, which changes some fields of a row. The commands are in
+// modules/rows.ts. `guest-sdk/tests/collections/rows.rs` expects the same ids.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -27,6 +28,7 @@ test("patch changes only the given fields, and the index follows", async () => {
   const card = { title: "c", note: "n", owner: "ann", rank: 3 };
   assert.deepEqual(await sim.call.edit({ id: 1, title: "c" }), card);
   assert.deepEqual(await sim.call.keep(), card);
+  // `titles` returns the ids in the order of the index, so "b" comes before "c".
   assert.deepEqual(await sim.query.titles(), [2, 1]);
   assert.deepEqual(await sim.call.edit({ id: 1, note: null, owner: null }), {
     title: "c",

@@ -1,4 +1,5 @@
-// The templates behave like those in Rust, and store the same bytes.
+// The templates in TypeScript behave like those in Rust, and store the same bytes. Most tests use the ledger, which has
+// accounts, holds on money that expire, and payouts that workers carry out.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -7,7 +8,9 @@ import { simulate } from "quorate/test";
 import ledger, { payouts } from "../templates/ledger/src/module.ts";
 import { inRepository, quorate } from "./cli.ts";
 
+/** The capabilities of a session that takes payouts. */
 const WORKER = { payouts: "v1", "quorate.client": "payouts" };
+// Options of `simulate` and `upgrade`, which select the build of the ledger.
 const RUST = {
   module: JSON.parse(quorate("module", "build", inRepository("modules/templates/ledger"), "-o", "json")).path,
 };
@@ -39,15 +42,20 @@ async function outcome(step: Promise<unknown>): Promise<unknown> {
   }
 }
 
-/** Runs the same pseudo-random steps with any module. Returns their outcomes, and the data after each. */
-async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
+/**
+ * Runs 300 pseudo-random steps, which are the same in each run. If `first` and `second` differ, it switches between
+ * them every 60 steps. Returns the outcome, the data and the timers after each step.
+ */
+async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   const sim = await simulate(ledger, { ...first, time: 1000 });
-  // Each log entry takes a microsecond, and a larger module needs more entries. Refused commands make up for that.
-  const catchUp = async (since: number) => {
+  // Both builds must see the same times. But each log entry takes a microsecond, and the larger module needs more
+  // entries to deploy. So after a deployment, send commands that are refused, until it has taken 40 microseconds.
+  const padDeployment = async (since: number) => {
     while (Math.round(1000 * (sim.time - since)) < 40) await outcome(sim.call.release({ hold: 0n }));
     await sim.advance(1);
   };
-  await catchUp(1000);
+  await padDeployment(1000);
+  // The Park-Miller generator, with a fixed seed.
   let state = 7;
   const below = (bound: number) => {
     state = (state * 48_271) % 0x7fff_ffff;
@@ -58,13 +66,17 @@ async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   const amount = () => pick([0n, 1n, 5n, 40n, 40n, 2n ** 53n + 1n, 2n ** 63n]);
   const openWorker = () => sim.session({ ...WORKER, "work-slots": `${1 + below(3)}` });
   const workers = [await openWorker(), await openWorker()];
-  const [holds, jobs] = [[0n], [{ job: 0n, worker: workers[0] }]];
+  // The ids so far. No hold or job has the id 0, which only keeps the lists from being empty.
+  const holds = [0n];
+  const jobs = [{ job: 0n, worker: workers[0] }];
   const user = () => sim.asUser(pick(["ann", "bob"]));
+  // Collects the jobs that the workers have received, and reports on one of the three newest.
   const report = async (command: "done" | "failed" | "renew") => {
     for (const worker of workers) {
       for (const { id } of await worker.receive(payouts)) jobs.push({ job: id, worker });
     }
     const { job, worker } = pick(jobs.slice(-3));
+    // If the worker's session has ended, the report comes from a client without a session.
     const { call } = worker && workers.includes(worker) ? worker : sim;
     if (command === "done") return call.done({ job, result: "ref" });
     return command === "renew" ? call.renew({ job }) : call.failed({ job, error: "€".repeat(400) });
@@ -95,7 +107,7 @@ async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     if (first !== second && number % 60 === 0) {
       const since = sim.time;
       await sim.upgrade(ledger, number % 120 === 0 ? first : second);
-      await catchUp(since);
+      await padDeployment(since);
     }
   }
   return history;
@@ -106,8 +118,8 @@ function assertSameHistory(actual: unknown[], expected: unknown[]) {
 }
 
 test("both ledgers have the same outcomes, data and timers after each step", async () => {
-  const history = await run(RUST, RUST);
-  assertSameHistory(await run(TYPESCRIPT, TYPESCRIPT), history);
+  const history = await runSteps(RUST, RUST);
+  assertSameHistory(await runSteps(TYPESCRIPT, TYPESCRIPT), history);
   const stored = JSON.stringify(history.map(([, data]) => data));
   for (const reached of ["waiting", "pausing", "running", "failed", "paid-out", "sent-to"]) {
     assert.ok(stored.includes(`\\"${reached}\\"`), `the steps never reach ${reached}`);
@@ -115,7 +127,7 @@ test("both ledgers have the same outcomes, data and timers after each step", asy
 });
 
 test("the ledgers can take turns, whichever begins", async () => {
-  assertSameHistory(await run(TYPESCRIPT, RUST), await run(RUST, TYPESCRIPT));
+  assertSameHistory(await runSteps(TYPESCRIPT, RUST), await runSteps(RUST, TYPESCRIPT));
 });
 
 test("each ledger finishes the holds and payouts of the other", async () => {

@@ -1,5 +1,7 @@
-// Schedules. `guest-sdk/tests/collections/schedules.rs` checks the same cases.
-// croniter agrees with their times, except that it takes the day `*/1` for a restriction.
+// Schedules: the times of cron expressions, and what deployments do to a schedule.
+//
+// `guest-sdk/tests/collections/schedules.rs` checks the same cases, from cron.json. The Python library croniter agrees
+// with their times, except that it treats `*/1` in a day field as a restriction, and not as `*`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -27,10 +29,12 @@ test("expressions have the times and errors of the shared list", () => {
 
 test("a schedule begins, changes and ends with deployments", async () => {
   const sim = await simulate(first, { module: "schedules-1", time: 0 });
+  // The key of the timer ends with the due time, in minutes since 1970.
   assert.deepEqual(await sim.timers(), [{ due: 8 * HOUR, key: "quorate:schedule digest 480" }]);
   await sim.advance(9 * HOUR);
   await sim.upgrade(second, { module: "schedules-2" });
   await sim.advance(24 * HOUR);
+  // `hours` has the planned hour of each run, counted from the start. The first version ran at 8, the second at 10.
   assert.deepEqual(await sim.query.hours(), [8, 10]);
   // Deployments back and forth must not double a run.
   await sim.upgrade(first, { module: "schedules-1" });
@@ -45,6 +49,7 @@ test("a schedule begins, changes and ends with deployments", async () => {
 });
 
 test("a schedule that fails is reported", async () => {
+  // Starts one second before 1 February, when the failing schedule is due.
   const sim = await simulate(second, { module: "schedules-2", time: 31 * 24 * HOUR - 1000 });
   await assert.rejects(sim.advance(1500), /no paper/);
 });

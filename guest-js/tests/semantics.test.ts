@@ -1,4 +1,5 @@
 // The table "What differs from Node.js" of docs/reference/javascript.md, and the access of users.
+// `run` takes the name of a case in modules/semantics.ts, and first writes this name to the item `note`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,6 +7,9 @@ import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
 import semantics, { SoldOut } from "./modules/semantics.ts";
 
+const forbidden = { code: Refusal.FORBIDDEN };
+
+/** Starts the module, whose `init` sets `note` to "first". */
 const start = (seed = 0) => simulate(semantics, { module: "semantics", argument: "first", seed });
 
 test("a refusal is an application error, and drops the changes", async () => {
@@ -36,13 +40,16 @@ test("any other exception is a trap, with the place in the source", async () => 
 test("the time is the replicated one, in UTC", async () => {
   const sim = await start();
   await sim.advance(1234);
+  // `Date.now()`, the offset of the time zone, and `cx.time`.
   assert.deepEqual(await sim.call.run("time"), [Math.floor(sim.time), 0, sim.time]);
 });
 
 test("random numbers come from the seed of the operation", async () => {
   const [sim, same, other] = [await start(1), await start(1), await start(2)];
+  // Two random numbers, a UUID of version 4, and one of version 7, which begins with the time.
   const numbers = (await sim.call.run("random")) as [number, number, string, string];
   assert.notEqual(numbers[0], numbers[1]);
+  // The version is the digit after the second hyphen, and the variant the one after the third.
   assert.match(numbers[2], /^.{14}4.{4}[89ab]/);
   assert.equal(Number.parseInt(numbers[3].replace("-", "").slice(0, 12), 16), Math.floor(sim.time));
   assert.deepEqual(await same.call.run("random"), numbers);
@@ -55,6 +62,7 @@ test("the console writes to the log", async () => {
   await sim.call.run("log");
   assert.deepEqual(sim.logs, [
     { level: "info", text: 'sold 5n {to: ["ann"]}' },
+    // A line is cut at 4 KiB, and each of these characters has two bytes.
     { level: "warn", text: "é".repeat(2048) },
   ]);
 });
@@ -72,6 +80,7 @@ test("a top-level constant works, and a top-level counter fails the test", async
 test("a handler knows its sender", async () => {
   const sim = await start();
   const billing = await sim.session({ "quorate.client": "billing" });
+  // The client's name, the session, and the user's id.
   assert.deepEqual(await billing.call.run("sender"), ["billing", billing.id, null]);
   assert.deepEqual(await sim.asUser("ann", { role: "staff" }).call.run("sender"), [null, null, "ann"]);
   assert.deepEqual(await sim.call.run("sender"), [null, null, null]);
@@ -79,7 +88,7 @@ test("a handler knows its sender", async () => {
 
 test("users are refused unless `allow` returns true", async () => {
   const sim = await start();
-  const [ann, forbidden] = [sim.asUser("ann", { role: "guest" }), { code: Refusal.FORBIDDEN }];
+  const ann = sim.asUser("ann", { role: "guest" });
   await assert.rejects(ann.call.run("loaded"), forbidden);
   await assert.rejects(ann.call.closed(), forbidden);
   await assert.rejects(ann.call.lax(), forbidden);
@@ -87,7 +96,7 @@ test("users are refused unless `allow` returns true", async () => {
 });
 
 test("`usersOnly` refuses clients", async () => {
-  const [sim, forbidden] = [await start(), { code: Refusal.FORBIDDEN }];
+  const sim = await start();
   assert.equal(await sim.asUser("bob").call.own(), "bob");
   assert.equal(await sim.asUser("ann").query.forAnn(), "ann");
   await assert.rejects(sim.asUser("bob").query.forAnn(), forbidden);
@@ -96,7 +105,8 @@ test("`usersOnly` refuses clients", async () => {
 });
 
 test("a visitor reaches only public queries", async () => {
-  const [sim, forbidden] = [await start(), { code: Refusal.FORBIDDEN }];
+  const sim = await start();
+  // Whether the sender is a visitor (who has not signed in), and the user's id.
   assert.deepEqual(await sim.query.sender(), [false, null]);
   assert.deepEqual(await sim.asUser("ann").query.sender(), [false, "ann"]);
   const { query, call } = sim.asVisitor();

@@ -1,4 +1,6 @@
 // Typed jobs, whose worker is one function. In modules/payments.ts, `setFault` makes `onDone` and `onFailed` fail.
+//
+// A charge has two attempts and a lease of 3 s. `sim.work` acts as a worker, and `job.key` is the idempotency key.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -10,6 +12,7 @@ import old, { charges as oldCharges } from "./modules/payments-old.ts";
 
 const MODULE = { module: "payments" };
 const paid = () => ({ receipt: "r" });
+/** Returns a worker's report on the first charge, as the raw command that the library handles. */
 const report = (fields: object) => JSON.stringify({ "quorate.jobs.charges": { job: 1, ...fields } });
 
 async function withCharge() {
@@ -95,10 +98,12 @@ test("only the worker of a job can report, and only a result of the right type, 
   const done = report({ outcome: "done", result: paid() });
   await assert.rejects(sim.asUser("ann").send("call", done), { code: Refusal.FORBIDDEN });
   await assert.rejects((await sim.session()).send("call", done), { code: Refusal.NOT_ASSIGNED });
+  // With `later`, the library only stores the result, and calls `onDone` from a timer.
   for (const later of [false, true]) {
     const wrong = report({ outcome: "done", result: 5, later });
     await assert.rejects(worker.send("call", wrong), { code: Refusal.MALFORMED_PAYLOAD });
   }
+  // The report "running" renews the lease, which would otherwise expire.
   for (let renewal = 0; renewal < 4; renewal++) {
     await sim.advance(2000);
     await worker.send("call", report({ outcome: "running" }));
@@ -108,6 +113,7 @@ test("only the worker of a job can report, and only a result of the right type, 
   assert.deepEqual(await sim.query.outcomes(), ["paid 5: r"]);
 });
 
+/** The capabilities of a worker that gets each job as an offer, which it must confirm with "begun" within 5 s. */
 const CONFIRMING = { "work-on": "charges", "work-confirms": "yes" };
 
 test("an offer that is not confirmed costs no attempt", async () => {
@@ -115,6 +121,7 @@ test("an offer that is not confirmed costs no attempt", async () => {
   for (let round = 0; round < 6; round++) {
     const worker = await sim.session(CONFIRMING);
     assert.match((await sim.query.open()).join(), /^running/);
+    // The offer is lost in one of two ways: the session ends, or the worker stays silent for too long.
     if (round % 2 === 0) await worker.expire();
     else await sim.advance(6000);
   }
@@ -129,6 +136,7 @@ test("a worker that has missed an offer gets it again, and begins it once", asyn
   await sim.advance(20_000);
   await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
   await worker.send("call", report({ outcome: "ready" }));
+  // The stored record of the worker shows that job 1 is on offer again.
   assert.ok((await sim.data()).some(([, value]) => value.endsWith('"lost":0,"offers":[1]}')));
   await begin();
   await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
@@ -148,7 +156,7 @@ test("the jobs of a version with its own reports go to the new workers", async (
   assert.deepEqual(await worker.receive(oldCharges), []);
   await sim.work(charges, (_, job) => ({ receipt: `${job.key.length}` }));
   assert.deepEqual(await sim.query.outcomes(), ["paid 1: 32", "paid 2: 32", "paid 3: 32"]);
-  // That version has no worker for such a job.
+  // The old version has no worker for such a job, so the rollback is refused.
   await sim.call.charge({ amount: 4n });
   await assert.rejects(sim.upgrade(old, { module: "payments-old" }), /charges/);
 });

@@ -1,4 +1,7 @@
-// The descriptions of `t`: their bytes, their errors and their TypeScript types.
+// The types that `t` describes: their bytes, their errors and their TypeScript types.
+//
+// modules/types.ts has a command for each type, which stores its argument and reads it back. A type that can be a key
+// is stored as both key and value, so its result is `[[key, value]]`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -15,7 +18,7 @@ const start = () => simulate(types, { module: "types" });
 // The library for Rust is checked with the same list.
 test("keys and values have the bytes of the shared list", async () => {
   const sim = await start();
-  // Each type has a twin, which the runtime leaves to the library.
+  // Each command has a twin, `slow-NAME`, which uses the library's TypeScript code instead of the fast path in C.
   const cases = encodings.flatMap((encoding) => [encoding, { ...encoding, type: `slow-${encoding.type}` }]);
   for (const { type, json, key } of cases) {
     const result = await sim.send("call", `{"${type}":${json}}`);

@@ -1,4 +1,9 @@
-// Deployments over existing data and sessions.
+// Deployments over existing data and sessions, with the versions of a shop whose articles are called lots.
+//
+// shop-1 has plain maps. shop-2 has the same state version, and adds indexes and jobs. shop-3 migrates the prices from
+// euros to cents.
+//
+// shop-2 also has mails, which sessions with the capability `mailer=v1` send. It refuses a session with `mailer=v0`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -12,6 +17,7 @@ import withUpgrade from "./modules/shop-upgraded.ts";
 
 const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
 
+/** Starts shop-1 with this many lots. Lot n has the title "lot n", and costs n euros. */
 async function start(lots: number) {
   const sim = await simulate(shop1, FIRST);
   await sim.call.fill({ from: 1, to: lots });
@@ -57,6 +63,7 @@ test("a migration converts each value once, in steps, and a rollback converts it
     dearest: { title: "lot 1200", cents: 120_000 },
     lastNote: 1200,
     fee: 200,
+    // The sum of 1 to 1200 euros, in cents.
     total: 100 * 600 * 1201,
     steps: 2,
   });

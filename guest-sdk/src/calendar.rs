@@ -26,8 +26,9 @@ pub(crate) struct Date {
 struct Cycle {
     years: i64,
     days: i64,
-    /// Maximum number of complete cycles before a day, within the next larger cycle. The limit keeps
-    /// a final leap day from starting a new cycle.
+    /// Maximum number of complete cycles before a day, within the next larger cycle. For example, the
+    /// last day of a four-year cycle comes after 4 × 365 days. But it is the leap day of the fourth
+    /// year, so only 3 years are complete.
     count_max: i64,
 }
 
@@ -44,6 +45,7 @@ impl Date {
     pub(crate) fn from_days(days: i64) -> Self {
         let mut days_left = days + DAYS_BEFORE_1970;
         let mut year = 0;
+        // Take away as many whole cycles as fit, the longest first. The day of the year remains.
         for cycle in CYCLES {
             let count = days_left.div_euclid(cycle.days).min(cycle.count_max);
             days_left -= count * cycle.days;
@@ -69,8 +71,10 @@ impl Date {
     }
 }
 
-/// Returns the length of the first months from March on. Their lengths repeat after five months,
-/// which have 153 days.
+/// Returns the number of days in the first `months` months from March on: 0, 31, 61, 92 and so on.
+///
+/// From March on, the lengths of the months repeat the pattern 31, 30, 31, 30, 31. These are 153 days
+/// in five months. Adding 2 makes the division round to exactly this pattern.
 fn days_since_march(months: i64) -> i64 {
     (153 * months + 2) / 5
 }
@@ -188,6 +192,8 @@ mod tests {
 
     #[test]
     fn dates_agree_with_chrono() {
+        // Every seventh day from the year 0 on, and every day around 1970. chrono counts from the year 1, so its day
+        // 719,163 is 1 January 1970.
         for days in (-719_528..900_000).step_by(7).chain(-800..12_000) {
             let known = NaiveDate::from_num_days_from_ce_opt(days + 719_163).unwrap();
             let date = Date {

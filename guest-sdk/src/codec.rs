@@ -84,7 +84,8 @@ pub trait Codec<T> {
     /// [`Malformed`] if `bytes` are not exactly one encoded value.
     fn decode(bytes: &[u8]) -> Result<T, Malformed>;
 
-    /// Returns the name of the codec and the description of `T`, for the check before a deployment.
+    /// Returns the name of the codec and a description of `T`. A deployment compares them with those of the active
+    /// module, to find data that it would lose. `None` if the codec cannot describe its types.
     #[doc(hidden)]
     fn __describe() -> Option<(&'static str, String)> {
         None
@@ -94,12 +95,13 @@ pub trait Codec<T> {
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         let bytes = Self::encode(value)?;
+        // In stored data, only a number counts as a timestamp.
         let read = time::as_stored(|| Self::decode(&bytes));
         let read = read.map_err(|malformed| unreadable(&malformed))?;
         Ok((bytes, read))
     }
 
-    /// Encodes a command or query for a client.
+    /// Encodes a command or query that a client or a test sends to the module.
     #[doc(hidden)]
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         Self::encode(value)
@@ -142,7 +144,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __describe() -> Option<(&'static str, String)> {
-        Some((Self::NAME, stored_type::describe::<T>(true)))
+        let is_human_readable = true;
+        Some((Self::NAME, stored_type::describe::<T>(is_human_readable)))
     }
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
@@ -151,8 +154,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         let json = to_json(value)?;
-        // Only the `Some`s are counted: a module may refuse or normalise its arguments when it
-        // decodes them, so the values need not be equal.
+        // JSON can lose a `Some`: it writes `Some(None)` as null. Compare only the number of `Some`s, and not the
+        // values, because a module may refuse or normalise its arguments when it decodes them.
         let options_sent = count_options(value, Format::Json).unwrap_or(0);
         if options_sent > 0
             && let Ok(received) = from_json::<T>(&json)
@@ -247,6 +250,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
             Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as postcard: {error}"))
         };
         let bytes = postcard::to_allocvec(value).map_err(|error| not_postcard(&error))?;
+        // The count does not matter. The call fails for a value that postcard could not read back.
         count_options(value, Format::Postcard).map_err(|unfit| not_postcard(&unfit))?;
         Ok(bytes)
     }
@@ -263,7 +267,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     }
 
     fn __describe() -> Option<(&'static str, String)> {
-        Some((Self::NAME, stored_type::describe::<T>(false)))
+        let is_human_readable = false;
+        Some((Self::NAME, stored_type::describe::<T>(is_human_readable)))
     }
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
@@ -273,13 +278,15 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     }
 }
 
+/// Encodes JSON. Unlike serde_json, fails for NaN and infinity.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
     check_finite(value).map_err(|error| not_json(&error))?;
     Ok(json)
 }
 
-/// Returns the number of `Some` in a value. Fails for NaN and infinity, which serde_json writes as `null`.
+/// Fails for NaN and infinity, which serde_json writes as `null`. The same pass counts the `Some`s in the value, and
+/// returns their number.
 pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<u64> {
     count_options(value, Format::Json).map_err(serde::ser::Error::custom)
 }
@@ -296,7 +303,7 @@ where
     Ok((json, read))
 }
 
-/// Returns the result of `decode`, if it is the same value as `written`.
+/// Returns the result of `decode`, if it is the same value as `written`. The two are compared by their hashes.
 fn read_back<W: Serialize, R: Serialize>(
     written: &W,
     format: Format,
@@ -335,6 +342,7 @@ where
     T: Serialize + DeserializeOwned,
 {
     let Ok(sent) = str::from_utf8(json) else { return Ok(()) };
+    // The search compares the JSON of the decoded value with `sent`, and decodes changed copies of `sent`.
     let kept = || serde_json::to_string(value).ok();
     let reread = |json: &str| serde_json::to_string(&serde_json::from_str::<T>(json).ok()?).ok();
     dropped_fields::refuse(sent, &kept, &reread).map_err(Malformed)

@@ -1,4 +1,8 @@
 //! Access to the store, time, random numbers and clients during a call of the module.
+//!
+//! A *handle* is the constant through which a module uses a collection. The module *lists* its handles in
+//! `collections(..)`, so that a deployment can check their data. Every `#[module]` panics if it writes a value to an
+//! unlisted collection. With the feature `strict`, it panics at any use of an unlisted handle.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,8 +26,8 @@ pub struct ReadContext<'a> {
     header: Header,
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
-    /// Checks that a collection is in the module's list before it is used. Only a strict `#[module]`
-    /// must list them all.
+    /// Panics for an unlisted handle. `None` unless the module is a strict `#[module]`. It is a function pointer,
+    /// because this type does not know the module.
     assert_listed: Option<fn(&Declaration)>,
 }
 
@@ -35,7 +39,7 @@ impl<'a> ReadContext<'a> {
         Self { host, header, may_write: false, assert_listed }
     }
 
-    /// Returns the store, for an access to the collection `handle`.
+    /// Returns the store, for an access to the collection that the constant `handle` declares.
     ///
     /// # Panics
     /// If the module must list the handle, and does not.
@@ -73,8 +77,8 @@ impl<'a> ReadContext<'a> {
         self.session().ok_or_else(|| Error::reserved(Error::NO_SESSION, message))
     }
 
-    /// Returns the name of the client that sent the command or query. The client has proven with its
-    /// key that it has this name. `quorate identity client` makes such keys.
+    /// Returns the name of the client that sent the command or query. The client has proven this name with its
+    /// private key. `quorate identity client` generates such keys.
     ///
     /// `None` for a user, and for a client without a key. Also `None` for a new session in
     /// `session_created`: there, its capability `quorate.client` has the name.
@@ -165,11 +169,11 @@ impl fmt::Debug for ReadContext<'_> {
 pub struct Context<'a, M> {
     read: ReadContext<'a>,
     random: Random,
-    /// Set during a step of a migration.
+    /// During a step of a migration: the progress of its *conversions*, which are calls such as `Map::migrate`.
     pub(crate) conversions: Option<Conversions>,
-    /// Set by every use of [`Context::store_mut`].
+    /// Set by every use of [`Context::store_mut`]. A migration must not write before its conversions.
     pub(crate) has_written: bool,
-    /// Set while the function for a refused message runs.
+    /// Set while a `#[refused]` function runs, which may send even to a full outbox.
     pub(crate) is_handling_refusal: bool,
     /// Set during a migration, which also uses the handles of the other version.
     allows_unlisted: bool,
@@ -195,13 +199,13 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.host
     }
 
+    /// Turns off both checks of handles, for a migration.
     pub(crate) fn allow_unlisted(&mut self) {
         self.allows_unlisted = true;
         self.read.assert_listed = None;
     }
 
-    /// Panics if a value is written to a collection that `#[module]` does not list. This check also
-    /// applies to modules that are not strict.
+    /// Call this before writing a value. Panics if a `#[module]`, strict or not, lists no collection of this name.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
         if const { M::__DEFINITION.is_some() } && !self.allows_unlisted {
             assert_name_listed::<M>(handle);
@@ -210,11 +214,12 @@ impl<'a, M: Module> Context<'a, M> {
 
     /// As [`ReadContext::store_for`], to write.
     pub(crate) fn store_mut_for(&mut self, handle: &Declaration) -> StoreMut<'_> {
+        // Only its check of the handle is needed.
         self.store_for(handle);
         self.store_mut()
     }
 
-    /// Runs a part of this operation with another host.
+    /// Runs a part of this operation with a different host, such as one that records the writes to undo them.
     pub(crate) fn with_host<T>(
         &mut self,
         host: &dyn Host,
@@ -224,6 +229,7 @@ impl<'a, M: Module> Context<'a, M> {
         if self.allows_unlisted {
             inner.allow_unlisted();
         }
+        // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);
         let result = part(&mut inner);
         self.random = inner.random;
@@ -231,8 +237,10 @@ impl<'a, M: Module> Context<'a, M> {
     }
 
     /// Returns the random number generator. All nodes get the same numbers, and each operation gets
-    /// others.
+    /// different ones.
     pub fn random(&mut self) -> &mut Random {
+        // In a module with partition keys or messages, the generator makes only UUIDs that belong to this partition.
+        // Look the partition up at the first use. A cluster that is not a partition counts as the only one.
         if const { M::__MESSAGING.is_some() } && self.random.partition.is_none() {
             self.random.partition = Some(match self.place() {
                 Ok(Some(place)) => OwnPartition { number: place.partition, count: place.count },

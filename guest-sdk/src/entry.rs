@@ -1,5 +1,11 @@
 //! The entry point of every call from the host into a module. It decodes the input, calls the
 //! author's code or the library's, and encodes the outcome (docs/internals/module-abi.md).
+//!
+//! `export_module!` generates the WebAssembly exports, which all call [`run`] or [`run_with_users`]. A *reserved*
+//! command or query has a name that begins with `quorate.`, and the library handles it itself.
+//!
+//! `M::__DEFINITION` is set for a module that `#[module]` has generated, and `M::__MESSAGING` for one with partition
+//! keys or messages. A *strict* module refuses unknown fields at any depth, and tells null from absence.
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -20,27 +26,27 @@ const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
 /// An export of the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Export {
-    /// `quorate_apply`.
+    /// `quorate_apply`: commands, timers, events of sessions, and questions about the stored types.
     Apply,
-    /// `quorate_init`.
+    /// `quorate_init`: the installation.
     Init,
     /// `quorate_query`.
     Query,
-    /// `quorate_migrate`.
+    /// `quorate_migrate`: a step of a migration.
     Migrate,
-    /// `quorate_migrate_down`.
+    /// `quorate_migrate_down`: a step of the migration for a rollback.
     MigrateDown,
-    /// `quorate_check_data`.
+    /// `quorate_check_data`: decodes the stored data before a deployment.
     CheckData,
     /// `quorate_payload_from_json`.
     PayloadFromJson,
     /// `quorate_payload_to_json`.
     PayloadToJson,
-    /// `_quorate_prepare`.
+    /// `_quorate_prepare`: fills the indexes when the module is activated.
     Prepare,
-    /// `_quorate_user_command`.
+    /// `_quorate_user_command`: a command of a person who has signed in.
     UserCommand,
-    /// `_quorate_user_query`.
+    /// `_quorate_user_query`: a query of such a person, or of a visitor, who has not.
     UserQuery,
 }
 
@@ -77,6 +83,7 @@ pub fn run_with_users<M: UserModule>(host: &dyn Host, export: Export, input: &[u
     wire::encode_outcome(outcome.map(Returned::Response))
 }
 
+/// Runs the command or query of a user, or the query of a visitor. Neither may make a reserved call.
 fn user_operation<M: UserModule>(
     host: &dyn Host,
     export: Export,
@@ -111,6 +118,8 @@ fn user_operation<M: UserModule>(
     }
 }
 
+/// Passes a call with a header to the code that handles it. An arm with a response returns it. The other arms end at
+/// the last line, with an empty response.
 fn operation<M: Module>(
     host: &dyn Host,
     export: Export,
@@ -139,18 +148,16 @@ fn operation<M: Module>(
             M::request_acknowledged(cx, session, up_to)?;
         }
         (Export::Apply, Call::Timer { due, key, payload }, _) => {
-            let timer = Timer { key, due, payload };
-            let is_for_library = session_hooks::timer(cx, &timer)?;
-            if !is_for_library {
-                M::timer(cx, timer)?;
-            }
+            fire_timer(cx, Timer { key, due, payload })?;
         }
+        // After a deployment, the host compares its sessions with those in the module's data.
         (Export::Apply, Call::SessionExists { capabilities }, Some(session)) => {
             return session_hooks::session_exists(cx, session, &capabilities);
         }
         (Export::Apply, Call::SessionGone, Some(session)) => {
             return session_hooks::session_gone(cx, session);
         }
+        // Before a deployment, the host compares how the two modules read the stored data.
         (Export::Apply, Call::DescribeTypes, _) => {
             return Ok(Returned::Response(stored::describe::<M>()));
         }
@@ -171,13 +178,7 @@ fn operation<M: Module>(
         }
         // A newer host reports an event that this SDK does not know. Ignore it.
         (Export::Apply, Call::Unknown, _) => {}
-        (Export::Init, Call::Init { argument }, _) => {
-            checks::check_module::<M>()?;
-            let takes_a_place = const { M::__MESSAGING.is_some() };
-            let argument = if takes_a_place { place::install(cx, argument)? } else { argument };
-            M::init(cx, argument)?;
-            M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
-        }
+        (Export::Init, Call::Init { argument }, _) => install(cx, argument)?,
         (Export::Migrate, Call::Migrate(step), _) => {
             checks::check_module::<M>()?;
             cx.allow_unlisted();
@@ -195,6 +196,24 @@ fn operation<M: Module>(
     Ok(Returned::Response(Vec::new()))
 }
 
+/// Gives a timer to the library's collections, or else to the author's code.
+fn fire_timer<M: Module>(cx: &mut Context<'_, M>, timer: Timer<'_>) -> Result<()> {
+    let is_for_library = session_hooks::timer(cx, &timer)?;
+    if is_for_library { Ok(()) } else { M::timer(cx, timer) }
+}
+
+/// Runs the author's `init`, and starts the collections.
+fn install<M: Module>(cx: &mut Context<'_, M>, argument: &[u8]) -> Result<()> {
+    checks::check_module::<M>()?;
+    // A module that can have partitions first takes its place, such as `bank 2 of 4`, from the argument.
+    let takes_a_place = const { M::__MESSAGING.is_some() };
+    let argument = if takes_a_place { place::install(cx, argument)? } else { argument };
+    M::init(cx, argument)?;
+    M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
+    Ok(())
+}
+
+/// Runs a worker's report on a job, a reserved command, or a command of the author.
 fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>> {
     if let Some(report) = typed_jobs::untag::<M>(payload) {
         report.jobs.take_report(cx, report.content).map_err(for_client::<M>)?;
@@ -226,8 +245,10 @@ fn is_reserved_command<M: Module>(payload: &[u8]) -> bool {
     typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload)
 }
 
-/// Puts the name and the fields of an error into its payload. The errors of hooks stay as they are,
-/// because nodes show them as text.
+/// Puts the name and the fields of an error into its payload. Only commands and queries need this: other errors,
+/// such as those of timers, stay as they are, because nodes show them as text.
+///
+/// Panics if the error has a name that the module's schema lacks.
 fn for_client<M: Module>(error: Error) -> Error {
     checks::error_is_listed::<M>(&error);
     Error::reserved(error.code(), error.into_payload())
@@ -240,6 +261,7 @@ where
     <M::Codec as Codec<T>>::encode(value)
 }
 
+/// Decodes a payload, and refuses JSON of which a part would be lost. `what` names the payload in an error.
 fn decode<M: Module, T>(what: &str, payload: &[u8]) -> Result<T>
 where
     M::Codec: Codec<T>,
@@ -315,7 +337,9 @@ fn keep_json(what: &str, bytes: &[u8]) -> Result<Vec<u8>> {
     }
 }
 
-/// Not inlined: one function with all conversions would exceed the size limit of admission.
+/// Converts a payload of the type `T`.
+///
+/// Not inlined: one function with all conversions would exceed the size limit that nodes set for a function.
 #[inline(never)]
 fn convert_as<M: Module, T>(what: &str, bytes: &[u8], direction: Direction) -> Result<Vec<u8>>
 where
@@ -327,7 +351,8 @@ where
             let malformed = |malformed| Error::malformed_payload(what, &malformed);
             let value: T = codec::from_json(bytes).map_err(malformed)?;
             check_exact::<M, T>(bytes, &value).map_err(malformed)?;
-            // Writing the value again could turn an absent field into null, or leave out one that serde only reads.
+            // A strict module must get the JSON as it was sent. Encoding the value again could turn an absent field
+            // into null, or leave out a field that serde only reads.
             if M::__IS_STRICT && M::Codec::NAME == Json::NAME {
                 return Ok(bytes.to_vec());
             }
@@ -346,6 +371,7 @@ fn convert_error(bytes: &[u8], direction: Direction) -> Result<Vec<u8>> {
         }
         Direction::ToJson => {
             let text = <codec::Raw as Codec<String>>::decode(bytes).map_err(malformed)?;
+            // Only the message is needed, so any code will do.
             codec::to_json(&Error::from_payload(0, text.as_bytes()).message())
         }
     }

@@ -26,6 +26,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub struct Error {
     code: u32,
     message: String,
+    /// The name and the fields, if the error comes from a [`NamedError`].
     details: Option<Box<named::Details>>,
 }
 
@@ -50,7 +51,7 @@ impl Error {
     pub const NO_SESSION: u32 = 0xffff_0008;
     /// Another entry of a [`Table`](crate::Table) has the same field in a unique index.
     pub const NOT_UNIQUE: u32 = 0xffff_0009;
-    /// The session does not have this job of [`Jobs`](crate::Jobs), perhaps not any more.
+    /// This job of [`Jobs`](crate::Jobs) is not, or no longer, assigned to the session.
     pub const NOT_ASSIGNED: u32 = 0xffff_000a;
     /// The capability of a new [`Job`](crate::Job) has no value, or more than 256 bytes.
     pub const INVALID_CAPABILITY: u32 = 0xffff_000b;
@@ -58,13 +59,13 @@ impl Error {
     pub const FORBIDDEN: u32 = 0xffff_000c;
     /// [`Map::patch`](crate::Map::patch) has found no entry with this key.
     pub const NO_ROW: u32 = 0xffff_000d;
-    /// The key of a command or query belongs to another partition, which the message names.
+    /// The key of a command or query belongs to a different partition. The error's message says which.
     pub const WRONG_PARTITION: u32 = 0xffff_000e;
     /// Too many messages of an [`Outbox`](crate::Outbox) wait for their receiver.
     pub const OUTBOX_FULL: u32 = 0xffff_000f;
     /// An operator has returned the message to its sender. It had no effect on the receiver.
     pub const RETURNED: u32 = 0xffff_0010;
-    /// The cluster has a different [`Place`](crate::Place), or has data that cannot become a partition.
+    /// The cluster is not the expected partition ([`Place`](crate::Place)), or its data keeps it from becoming one.
     pub const WRONG_PLACE: u32 = 0xffff_0011;
     /// An operator's command does not fit the state of the messages between two partitions.
     pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
@@ -87,6 +88,7 @@ impl Error {
         Self::reserved(Self::FORBIDDEN, "this user may not do this")
     }
 
+    /// As [`Error::new`], but accepts any code, including the reserved ones.
     pub(crate) fn reserved(code: u32, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), details: None }
     }

@@ -27,6 +27,8 @@ macro_rules! export_module {
             _quorate_user_command: UserCommand, _quorate_user_query: UserQuery
         );
     };
+    // The rules with `@` are internal. `@module` writes the manifest and all exports. `$run` is `run` or
+    // `run_with_users` of `entry.rs`. Each pair after it has the name of an export for users, and its `Export`.
     (@module $module:ty, $name:expr, $run:ident $(, $for_users:ident: $export:ident)*) => {
         const _: () = {
             const MANIFEST: $crate::__private::Manifest =
@@ -48,6 +50,7 @@ macro_rules! export_module {
             #[unsafe(link_section = "quorate_manifest")]
             static MANIFEST_SECTION: [u8; JSON.len()] = JSON;
 
+            // Only the name of this export matters: it tells the host the version of the ABI.
             #[cfg(target_arch = "wasm32")]
             #[unsafe(no_mangle)]
             extern "C" fn quorate_abi_v1() {}
@@ -69,6 +72,7 @@ macro_rules! export_module {
             $crate::__json_view!($module);
         };
     };
+    // `@call` writes the export `$name`, which passes `Export::$export` to the entry point.
     (@call $module:ty, $name:ident, $export:ident) => {
         $crate::export_module!(@call $module, $name, $export, run);
     };
@@ -128,8 +132,8 @@ pub mod wasm {
         }
     }
 
-    /// Calls the module. Returns pointer and length of the outcome, which stays valid until the
-    /// next call.
+    /// Calls the module. Returns the pointer to the outcome in the upper 32 bits, and its length in the lower ones.
+    /// The outcome stays valid until the next call.
     ///
     /// # Safety
     /// `pointer` must be a result of [`alloc`] for `length`, not null, and must not be used again.
@@ -146,7 +150,7 @@ pub mod wasm {
         ((kept.as_ptr() as u64) << 32) | kept.len() as u64
     }
 
-    /// Panic hook: passes message and place of the panic to the host, which then traps.
+    /// Panic hook: passes the message and the source location of the panic to the host, which then traps.
     fn abort(panic: &PanicHookInfo<'_>) {
         let message = panic.payload_as_str().unwrap_or("");
         let (file, line) = match panic.location() {
@@ -210,6 +214,9 @@ pub mod wasm {
     const CLIENT_NAME_BYTES_MAX: usize = 32;
     /// Capacity of the first attempt to read a value, in bytes.
     const GET_BYTES: usize = 1024;
+    /// The flags of `store_scan`.
+    const SCAN_DESCENDING: u32 = 1;
+    const SCAN_KEYS_ONLY: u32 = 2;
 
     /// The host functions of a WebAssembly module.
     struct Imports;
@@ -228,6 +235,7 @@ pub mod wasm {
                         value.capacity(),
                     )
                 };
+                // A negative result means that the key does not exist. A value that does not fit needs a second try.
                 let length = usize::try_from(result).ok()?;
                 if length <= value.capacity() {
                     // SAFETY: the host wrote `length` bytes.
@@ -245,6 +253,7 @@ pub mod wasm {
             // SAFETY: the pointers belong to arrays of the needed length.
             let length =
                 unsafe { imports::session_client(session.as_ptr(), name.as_mut_ptr(), name.len()) };
+            // A negative length means that the client has no name.
             let name = name.get(..usize::try_from(length).ok()?)?;
             String::from_utf8(name.to_vec()).ok()
         }
@@ -282,8 +291,9 @@ pub mod wasm {
             max_bytes: usize,
         ) -> Vec<Entry> {
             let KeyRange { start, end } = range;
-            let flags =
-                u32::from(order == Order::Descending) | u32::from(parts == Parts::Keys) << 1;
+            let order_flag = if order == Order::Descending { SCAN_DESCENDING } else { 0 };
+            let parts_flag = if parts == Parts::Keys { SCAN_KEYS_ONLY } else { 0 };
+            let flags = order_flag | parts_flag;
             let mut out: Vec<u8> = Vec::with_capacity(max_bytes);
             loop {
                 // SAFETY: `out` has room for `capacity` bytes; the other arguments belong to
@@ -300,19 +310,19 @@ pub mod wasm {
                         out.capacity(),
                     )
                 };
-                match usize::try_from(result >> 32) {
-                    Ok(written) => {
-                        assert!(written <= out.capacity(), "the host keeps to the ABI");
-                        // SAFETY: the host wrote `written` bytes.
-                        unsafe { out.set_len(written) };
-                        return entries(&out, result as u32);
-                    }
-                    Err(_) => {
-                        let needed = result.unsigned_abs() as usize;
-                        assert!(needed > out.capacity(), "the host keeps to the ABI");
-                        out.reserve_exact(needed);
-                    }
+                if result >= 0 {
+                    // The upper half has the bytes written, and the lower half the number of entries.
+                    let written = (result >> 32) as usize;
+                    let count = result as u32;
+                    assert!(written <= out.capacity(), "the host keeps to the ABI");
+                    // SAFETY: the host wrote `written` bytes.
+                    unsafe { out.set_len(written) };
+                    return entries(&out, count);
                 }
+                // Not even the first entry fits. The negated result is the capacity that it needs.
+                let needed = result.unsigned_abs() as usize;
+                assert!(needed > out.capacity(), "the host keeps to the ABI");
+                out.reserve_exact(needed);
             }
         }
 
@@ -327,7 +337,7 @@ pub mod wasm {
         }
     }
 
-    /// Decodes the result of a scan.
+    /// Decodes the result of a scan. Each entry has the lengths of its key and value, and then their bytes.
     fn entries(mut bytes: &[u8], count: u32) -> Vec<Entry> {
         fn take<'a>(bytes: &mut &'a [u8], length: usize) -> &'a [u8] {
             let (taken, rest) = bytes.split_at(length);

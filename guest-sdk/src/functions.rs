@@ -49,9 +49,9 @@ pub struct Function {
     pub aliases: &'static [&'static str],
     /// The JSON of a call.
     pub form: Form,
-    /// True if users may call the function.
+    /// True if users, the people who have signed in, may call the function.
     pub is_open: bool,
-    /// True if visitors and all users may call the query.
+    /// True if everybody may call the query, even without signing in.
     pub is_public: bool,
     /// The partition key: the index of its parameter, and its field path in that parameter.
     pub key: Option<(usize, &'static str)>,
@@ -70,7 +70,7 @@ pub enum Form {
     Fields,
     /// `{"name":5}`.
     Transparent,
-    /// `5`, or `null` without a parameter. The module has no other function of this kind.
+    /// `5`, or `null` without a parameter. It must be the module's only command, or its only query.
     Unnamed,
 }
 
@@ -99,6 +99,7 @@ impl Function {
 
 /// Drops a timer that has no function. An earlier version of the module may have set it.
 pub fn ignore_timer(cx: &ReadContext, timer: &Timer<'_>) {
+    // The key of a timer is the name of its `Timers`, a zero byte, and the encoded key.
     let name = timer.key.split(|byte| *byte == 0).next().unwrap_or_default().escape_ascii();
     cx.log(
         Level::Warn,

@@ -83,13 +83,13 @@ pub trait Host {
         limit: u32,
         max_bytes: usize,
     ) -> Vec<Entry>;
-    /// Returns the name of the client to which a session belongs. The nil session stands for the sender
+    /// Returns the name of the client to which a session belongs. The id of all zeros stands for the sender
     /// of a command or query without a session.
     fn session_client(&self, session: SessionId) -> Option<String> {
         let _ = session;
         None
     }
-    /// Adds an encoded effect.
+    /// Adds an effect, as `wire.rs` encodes it: sends a request, sets or cancels a timer, or closes a session.
     fn emit(&self, effect: &[u8]);
     /// Writes a line to the log of this node.
     fn log(&self, level: Level, text: &str);

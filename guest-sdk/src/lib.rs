@@ -2,17 +2,17 @@
 //!
 //! A module is a state machine that a cluster replicates. Every node calls it with the same
 //! commands, in the same order. To write a module, put [`#[module]`](macro@module) on its
-//! functions. The trait [`Module`] is the level below.
+//! functions. The macro implements the trait [`Module`], which you can also do by hand.
 //!
 //! - [`Item`], [`Map`] and [`Set`] keep data in the replicated store. A [`Table`] can also find its
 //!   entries by other fields, and [`Sequence`] numbers things.
-//! - [`Timers`] call the module later, or again and again.
-//! - [`Context::send`] sends a request to a client. [`Topics`] sends it to all that subscribed.
+//! - [`Timers`] call the module later, once or repeatedly.
+//! - [`Context::send`] sends a request to a client. [`Topics`] sends one to all subscribers.
 //! - [`Jobs`] gives work to clients, and repeats it after a failure.
-//! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] knows all
-//!   clients.
+//! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] lists all
+//!   sessions.
 //! - An [`Outbox`] sends messages to another service or partition.
-//! - A [`Sender`] tells a function that is open to users who has called it.
+//! - A [`Sender`] tells a function which user, if any, has called it.
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
 //!
@@ -215,7 +215,7 @@ pub use quorate_guest_macros::Key;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
-    // `User`, `Sender` and `Upgrade` are not here: many modules import types of their own with these names by a `*`.
+    // `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these names.
 
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};

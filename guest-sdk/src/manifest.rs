@@ -1,4 +1,5 @@
-//! The manifest, which the compiler writes into a section of the module.
+//! The manifest: JSON with the name, the versions and the codec of a module. `export_module!` puts it into a custom
+//! section of the WebAssembly file, so that the host can read it without running the module.
 
 use std::ops::Range;
 
@@ -12,7 +13,9 @@ pub struct Manifest {
     name: &'static str,
     version: &'static str,
     state: StateVersions,
+    /// `json`, `postcard` or `raw`.
     codec: &'static str,
+    /// True if the module was built with the feature `strict`.
     is_strict: bool,
 }
 
@@ -40,6 +43,15 @@ impl Manifest {
         writer.bytes
     }
 
+    /// Writes the JSON, such as:
+    ///
+    /// ```json
+    /// {"name":"kv","version":"1.0.0","abi":1,"state-version":3,"migrates-from":[1,2],"migrates-down-to":[],
+    ///  "codec":"json","sdk":"0.1.0"}
+    /// ```
+    ///
+    /// Each list begins with the state versions for which the author has written a migration. The versions that need
+    /// only upgrades of rows follow (`state_versions.rs`).
     const fn write<const N: usize>(&self, writer: Writer<N>) -> Writer<N> {
         writer
             .text("{\"name\":\"")

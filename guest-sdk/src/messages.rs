@@ -32,6 +32,8 @@ use crate::place;
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// The handlers that `#[module]` has found in a module with partition keys, messages or outboxes.
+/// An *outbox* is a collection through which a module sends one kind of message.
+///
 /// Other modules contain no code for messages.
 #[derive(Debug)]
 pub struct Messaging<M: 'static> {
@@ -85,7 +87,7 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
     fields.trim_ascii_start().starts_with(b"\"quorate.")
 }
 
-/// Returns true if a stored key belongs to the records of the place or of the messages.
+/// Returns true if a stored key belongs to the library's records of messages, or of the cluster's place in its service.
 pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
     if const { M::__MESSAGING.is_none() } {
         return false;
@@ -103,6 +105,7 @@ pub(crate) fn command<M: Module>(
     payload: &[u8],
 ) -> Result<Vec<u8>> {
     let command = decode("command", payload)?;
+    // The place, such as `bank 2 of 4`, is set by a deployment, and not by the relay.
     if !matches!(command, Command::Place(_)) {
         check_relay(cx, module.relay)?;
     }
@@ -148,6 +151,7 @@ fn check_relay(cx: &ReadContext<'_>, relay: &str) -> Result<()> {
     Err(Error::reserved(Error::FORBIDDEN, format!("only the client {relay} may carry messages")))
 }
 
+/// Cuts an error or a reason to the length that a record may store.
 fn shortened(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     text

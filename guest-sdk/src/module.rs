@@ -34,7 +34,7 @@ pub struct Timer<'a> {
 
 /// A replicated state machine. [`export_module!`](crate::export_module!) exports it to WebAssembly.
 ///
-/// [`#[module]`](macro@crate::module) writes both for you. Implement this trait yourself if you need another codec than
+/// [`#[module]`](macro@crate::module) writes both for you. Implement this trait yourself if you need a codec other than
 /// JSON, or if the payloads must have a given form.
 ///
 /// All functions except `query` run as operations of the replicated log. If one returns `Ok`, its
@@ -70,15 +70,16 @@ pub trait Module: Sized + 'static {
     /// Collections, timers and fields of another version whose data this module gives up: `"drafts"`,
     /// `"cards.remark"`. A deployment refuses to lose any others.
     const DROPPED: &'static [&'static str] = &[];
-    /// The tables of [`#[module]`](macro@crate::module).
+    /// The commands, queries and errors that [`#[module]`](macro@crate::module) has found. `None` without the macro.
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;
     /// The versions of the rows in each collection of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __ROW_VERSIONS: &'static [RowVersions] = &[];
-    /// The tables of keys, messages and outboxes, if the module has any.
+    /// The handlers of messages. `None` unless the module has partition keys, messages or outboxes.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;
+    /// True if the module refuses unknown fields at any depth, and tells null from absence.
     #[doc(hidden)]
     const __IS_STRICT: bool = cfg!(feature = "strict");
 
@@ -138,8 +139,9 @@ pub trait Module: Sized + 'static {
     /// Called when this version becomes active, for each existing session that is new to a
     /// [`Jobs`](crate::Jobs) or [`Sessions`](crate::Sessions) of this version.
     ///
-    /// The default implementation lets [`Module::session_created`] decide, so that its checks apply to all
-    /// workers. It drops the changes of that function, which an earlier version has already run.
+    /// The default implementation calls [`Module::session_created`], so that a session which it would refuse cannot
+    /// become a worker. It then drops the changes of that call, because an earlier version of the module ran the
+    /// function when the session began.
     ///
     /// # Errors
     /// The session is closed.
@@ -192,8 +194,8 @@ pub trait Module: Sized + 'static {
     /// [`Jobs::failed`](crate::Jobs::failed) returns the job.
     ///
     /// # Errors
-    /// The attempt has not ended. [`Jobs::fail`](crate::Jobs::fail) returns the error. At the end of a
-    /// lease or a session, the cluster repeats the operation, as for [`Module::timer`].
+    /// The failure of the attempt is undone. If the worker has reported it, [`Jobs::fail`](crate::Jobs::fail) returns
+    /// the error. If the worker's time or session has ended, the cluster tries again, as for [`Module::timer`].
     fn job_failed(cx: &mut Context<Self>, job: FailedJob) -> Result<()> {
         let _ = (cx, job);
         Ok(())

@@ -29,7 +29,7 @@ pub enum CallAborted {
     ByHost(Box<dyn Any + Send>),
 }
 
-/// Text and place of a module's panic.
+/// The message and the source location of a module's panic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PanicReport {
     /// The panic message; empty if the panic has none.
@@ -74,6 +74,7 @@ fn call_through(
 ) -> Result<Vec<u8>, CallAborted> {
     static HOOK: Once = Once::new();
 
+    // `catch_unwind` does not get the location of a panic, so a hook records it.
     HOOK.call_once(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
@@ -82,6 +83,7 @@ fn call_through(
             }
         }));
     });
+    // `Some` marks this thread as inside a call. The previous value is restored afterwards, so calls can nest.
     let outer_call = PANIC.replace(Some(PanicReport::default()));
     let result = panic::catch_unwind(AssertUnwindSafe(|| run(host, export, input)));
     let report = PANIC.replace(outer_call);
@@ -110,11 +112,11 @@ fn record_panic(panic: &PanicHookInfo<'_>) -> bool {
         let Some(report) = report else {
             return false;
         };
-        let place = panic.location();
+        let location = panic.location();
         *report = PanicReport {
             message: panic.payload_as_str().unwrap_or_default().to_owned(),
-            file: place.map_or(String::new(), |place| place.file().to_owned()),
-            line: place.map_or(0, |place| place.line()),
+            file: location.map_or(String::new(), |location| location.file().to_owned()),
+            line: location.map_or(0, |location| location.line()),
         };
         true
     })

@@ -7,7 +7,8 @@
 //!
 //! The place is stored once, at the installation or later by the command `quorate.place`. A cluster
 //! without a place owns all keys. Once it has written data under that assumption, it cannot become
-//! one of several partitions. A marker, [`UNUSED_KEY`], exists until this happens.
+//! one of several partitions. So an installation without a place stores a *marker*, [`UNUSED_KEY`], and the first
+//! operation that asks for the place deletes it ([`rely_on`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +25,7 @@ use crate::module::Module;
 
 /// Stored key of the [`Place`], whose value is JSON.
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
-/// Stored key of a marker, which exists from the installation until the data may depend on the place.
+/// Stored key of the marker, which says that no data depends on the missing place yet.
 const UNUSED_KEY: &[u8] = b"quorate.unused\0";
 /// Maximum number of partitions of a service.
 pub const PARTITIONS_MAX: u32 = 64;
@@ -150,6 +151,7 @@ pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
     Err(Error::reserved(Error::WRONG_PARTITION, text))
 }
 
+/// Returns the place. Unlike [`rely_on`], leaves the marker alone.
 pub(crate) fn stored(cx: &ReadContext<'_>) -> Result<Option<Place>> {
     records::get(cx, PLACE_KEY)
 }
@@ -178,6 +180,7 @@ pub(crate) fn install<'a, M: Module>(
         cx.store_mut().put(UNUSED_KEY, b"true")?;
         return Ok(argument);
     };
+    // The JSON of the place ends at a zero byte.
     let mut parts = rest.splitn(2, |byte| *byte == 0);
     let place_json = parts.next().unwrap_or_default();
     let init_argument = parts.next().unwrap_or_default();
@@ -193,7 +196,7 @@ pub fn placed_argument(place: &Place, argument: &[u8]) -> Vec<u8> {
     [PLACE_KEY, &json, &[0], argument].concat()
 }
 
-/// Runs the command `quorate.place`.
+/// Stores the place, for the installation or the command `quorate.place`. Repeating the same place changes nothing.
 pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<()> {
     let refuse = |text| Error::reserved(Error::WRONG_PLACE, text);
     let is_valid = is_name(place.service.as_bytes())
@@ -207,7 +210,7 @@ pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<(
     if let Some(stored) = stored(cx)? {
         return place.check(Some(&stored)).map_err(refuse);
     }
-    if place.count > 1 && may_own_foreign_keys(cx)? {
+    if place.count > 1 && may_have_foreign_data(cx)? {
         return Err(refuse(format!(
             "the cluster cannot become {place}: it has data that may belong to other partitions"
         )));
@@ -217,12 +220,15 @@ pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<(
 }
 
 /// Returns true if the cluster may have written data as the owner of all keys.
-fn may_own_foreign_keys(cx: &ReadContext<'_>) -> Result<bool> {
+fn may_have_foreign_data(cx: &ReadContext<'_>) -> Result<bool> {
     let store = cx.store();
     if store.get(UNUSED_KEY)?.is_some() {
         return Ok(false);
     }
-    let first_entry = store.scan(&[], &[], Order::Ascending, 1, 0)?;
+    // Without the marker, only an empty store is safe. Empty bounds scan all of it.
+    let limit = 1;
+    let max_bytes = 0;
+    let first_entry = store.scan(&[], &[], Order::Ascending, limit, max_bytes)?;
     Ok(!first_entry.is_empty())
 }
 

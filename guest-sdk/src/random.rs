@@ -35,6 +35,7 @@
 /// ```
 #[derive(Debug, Clone)]
 pub struct Random {
+    /// The two halves of the generator's state.
     low: u64,
     high: u64,
     /// Set by the context, in a module that can have partitions.
@@ -45,7 +46,9 @@ pub struct Random {
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(not(feature = "uuid"), allow(dead_code, reason = "only UUIDs depend on it"))]
 pub(crate) struct OwnPartition {
+    /// From 1 to `count`.
     pub(crate) number: u32,
+    /// The number of partitions of the service.
     pub(crate) count: u32,
 }
 
@@ -83,7 +86,8 @@ impl Random {
         }
     }
 
-    /// Returns a random UUID (version 4). It is unique, but not secret. As a key, it belongs to this partition.
+    /// Returns a random UUID (version 4). It is unique, but not secret. If the service has partitions, the UUID is
+    /// chosen so that, as a partition key, it selects this one.
     #[cfg(feature = "uuid")]
     pub fn uuid(&mut self) -> crate::Uuid {
         self.own_uuid(uuid::Builder::from_random_bytes)

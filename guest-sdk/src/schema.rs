@@ -22,6 +22,7 @@ pub(crate) fn of<M: Module>() -> Value {
     let mut sent = SchemaSettings::draft2020_12().into_generator();
     let mut received = SchemaSettings::draft2020_12().for_serialize().into_generator();
     let request = payload::<M::Request>(&mut received);
+    // A worker is a client, so it receives the payload of a job, and sends the result.
     let mut jobs = Vec::new();
     for collection in M::COLLECTIONS {
         if let Some(typed_jobs) = collection.typed_jobs() {
@@ -31,6 +32,7 @@ pub(crate) fn of<M: Module>() -> Value {
     }
     let messages = M::__MESSAGING
         .map(|messaging| crate::messages::schema::parts(&messaging, &mut sent, &mut received));
+    // A `#[module]` has a table of its functions. A module that implements the trait by hand has only its types.
     let mut schema = match M::__DEFINITION {
         Some(definition) => crate::functions::schema::parts(&definition, &mut sent, &mut received),
         None => Directions {

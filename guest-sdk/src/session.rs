@@ -30,6 +30,7 @@ impl SessionId {
         let mut bytes = [0; 16];
         let mut digits = text.bytes();
         for (at, byte) in bytes.iter_mut().enumerate() {
+            // A UUID has a hyphen before these bytes.
             if matches!(at, 4 | 6 | 8 | 10) && digits.next()? != b'-' {
                 return None;
             }
@@ -46,6 +47,7 @@ impl fmt::Display for SessionId {
         let mut text = [b'-'; 36];
         let mut at = 0;
         for (position, byte) in self.0.iter().enumerate() {
+            // Skip the hyphen before these bytes.
             at += usize::from(matches!(position, 4 | 6 | 8 | 10));
             text[at] = b"0123456789abcdef"[usize::from(byte >> 4)];
             text[at + 1] = b"0123456789abcdef"[usize::from(byte & 15)];

@@ -104,7 +104,7 @@ const fn contains(versions: &[u32], version: u32) -> bool {
     false
 }
 
-/// Refuses a migration that would jump over another one. `#[module]` writes the message.
+/// Refuses a migration that would skip the migration from a later version. `#[module]` writes the message.
 ///
 /// # Errors
 /// Always.
@@ -114,11 +114,12 @@ pub fn refuse_jump(message: &str) -> Result<()> {
 
 /// Refuses a migration that would skip an upgrade of a table.
 ///
-/// The migration converts between `other`, the state version of the other module, and `own`, the
-/// version that its attribute names for this side. `is_down` is true for a rollback.
+/// The migration converts between the older state version `other` and the newer one, `own`. In
+/// `#[migrate(from = 1, to = 3)]`, these are 1 and 3. `is_down` is true for a rollback.
 ///
 /// # Errors
-/// If a table has an upgrade after `own`. The migration would mistake its rows for those of `own`.
+/// If a table has an upgrade after `own`, say to version 4. A table always writes its newest version, so
+/// the migrated rows would count as version 4 without that upgrade.
 pub fn refuse_skipped_upgrade<M: Module>(other: u32, own: u32, is_down: bool) -> Result<()> {
     // A rollback undoes the upgrades before the migration runs, if they have a way back.
     let is_undone = |table: &RowVersions| is_down && table.goes_back_to(other);

@@ -86,14 +86,16 @@ struct Manual;
 mod sealed {
     /// Prevents implementations in other crates.
     pub trait Sealed {
+        /// Returns the name of the handle, and where the source defines it.
         fn declaration(&self) -> super::declaration::Declaration;
     }
 }
 
 /// Implements what each handle needs: `Sealed`, `__row_versions`, and a `Debug` that shows only its name.
 ///
-/// The first closure returns the declaration of the handle. The second one, which only tables have,
-/// returns the versions of its rows.
+/// Write `handle!(Map<K, V, C>, |this| this.declaration)`. The argument that looks like a closure returns the
+/// *declaration* of the handle: its name, and where the source defines it. A table passes a second such argument, which
+/// returns the versions that its rows can have.
 macro_rules! handle {
     ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $declaration:expr) => {
         handle!($type $(<$($parameter),+>)?, |$this| $declaration, |_this| $crate::store::row_versions::RowVersions::PLAIN);
@@ -269,6 +271,7 @@ impl Name {
 
     /// Returns the prefix of all stored keys of the collection.
     fn prefix(self) -> Vec<u8> {
+        // Leave room for a typical key, which most callers append.
         let mut prefix = Vec::with_capacity(self.0.len() + 32);
         prefix.extend_from_slice(self.0.as_bytes());
         prefix.push(0);
@@ -289,6 +292,7 @@ impl Name {
 
     /// Decodes a stored key of this collection.
     fn decode_key<K: Key>(self, stored: &[u8]) -> Result<K> {
+        // Skip the name and its zero byte.
         let mut encoded = &stored[self.0.len() + 1..];
         match K::decode(&mut encoded) {
             Some(key) if encoded.is_empty() => Ok(key),
@@ -315,6 +319,7 @@ impl Name {
         C::__encode_stored(value).map_err(|error| self.unstorable(error))
     }
 
+    /// Adds the name of the collection to an encoding error.
     fn unstorable(self, error: Error) -> Error {
         if error.code() != Error::NOT_ENCODABLE {
             return error;
@@ -329,7 +334,7 @@ impl Name {
             .map_err(|malformed| Error::malformed_state(self.0, &malformed))
     }
 
-    /// Decodes a stored entry. Returns `None` if it belongs to another collection.
+    /// Checks that a stored entry can be decoded. Returns `None` if it belongs to another collection.
     fn check_entry<K: Key, V, C: Codec<V>>(self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         self.strip(key)?;
         let checked = self.decode_key::<K>(key).and_then(|_| self.decode_value::<V, C>(value));

@@ -13,7 +13,7 @@ pub(crate) mod bytes {
     use crate::store::stored_type::meaning;
     use crate::store::{EncodeKey, Key};
 
-    /// Bytes that are a base64 string in JSON, where a `Vec<u8>` is a list of numbers.
+    /// Bytes that JSON shows as a base64 string. A plain `Vec<u8>` would be a list of numbers.
     #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub struct Bytes(pub Vec<u8>);
 
@@ -46,6 +46,7 @@ pub(crate) mod bytes {
             if !deserializer.is_human_readable() {
                 return Vec::deserialize(deserializer).map(Self);
             }
+            // `meaning` makes the check before a deployment see this as bytes, and not as any string.
             let bytes = STANDARD.decode(meaning("bytes", String::deserialize(deserializer))?);
             bytes.map(Self).map_err(|error| de::Error::custom(format!("not base64: {error}")))
         }
@@ -86,7 +87,7 @@ mod dates {
     use crate::store::stored::key_field;
     use crate::store::{EncodeKey, Key};
 
-    /// A time after the last `DateTime` becomes the last one.
+    /// A time beyond the range of `DateTime` becomes its maximum.
     impl From<Timestamp> for DateTime<Utc> {
         fn from(time: Timestamp) -> Self {
             let micros = i64::try_from(time.as_micros()).ok();

@@ -11,7 +11,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
 
-/// A person whose token a node has checked.
+/// A person who has signed in, and whose login token a node has checked. The *claims* are fields of that token.
 ///
 /// This type has no `Deserialize`, so that it cannot be a parameter that the sender chooses.
 ///
@@ -50,7 +50,8 @@ impl User {
         &self.0.id
     }
 
-    /// Returns a claim that is a string. A module sees only the claims that `users.claims` of the node lists.
+    /// Returns a claim that is a string. A module sees only the claims listed in the configuration key
+    /// `users.claims`.
     pub fn claim(&self, name: &str) -> Option<&str> {
         self.0.claims.get(name)?.as_str()
     }

@@ -1,4 +1,7 @@
 //! Decodes inputs, and encodes outcomes and effects, as specified in docs/internals/module-abi.md.
+//!
+//! An *input* is what the host passes to an export of the module, and an *outcome* is what the export returns. An
+//! *effect* asks the host for something other than a write, such as a timer. All numbers are little-endian.
 
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};
@@ -9,8 +12,11 @@ use crate::user::User;
 #[derive(Debug, Clone)]
 pub(crate) struct Header {
     pub(crate) time: Timestamp,
+    /// The index of the log entry.
     pub(crate) index: u64,
+    /// The position of the operation in that entry.
     pub(crate) position: u32,
+    /// For random numbers. It is equal on all nodes.
     pub(crate) seed: [u8; 16],
     pub(crate) session: Option<SessionId>,
 }
@@ -43,32 +49,42 @@ pub(crate) enum Call<'a> {
         payload: &'a [u8],
     },
     Migrate(MigrationStep<'a>),
+    /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
         /// False if indexes may not match their tables yet.
         is_prepared: bool,
         start: &'a [u8],
     },
+    /// Tell the next version of the module which indexes this one keeps.
     Describe,
+    /// Fill the indexes at an activation. `description` is the previous version's answer to `Describe`, and `cursor`
+    /// says where the previous step has stopped.
     Prepare {
         description: &'a [u8],
         cursor: &'a [u8],
     },
+    /// After an activation: this session exists, but the module's data may lack it.
     SessionExists {
         capabilities: Capabilities,
     },
+    /// After an activation: the module's data has this session, but it has ended.
     SessionGone,
+    /// List the collections with their types.
     DescribeTypes,
-    /// `position` counts the collections of the description.
+    /// Decode these values, and encode them again, so that the host sees how this version reads them. `position` is the
+    /// index of their collection in the answer to `DescribeTypes`.
     RewriteValues {
         position: u32,
         values: Vec<&'a [u8]>,
-        /// Otherwise each row keeps its version.
+        /// True to convert old rows to the newest version. Otherwise each row keeps its version.
         runs_upgrades: bool,
     },
+    /// Decode a key of the collection at `position`, and show it as text.
     ShowKey {
         position: u32,
         key: &'a [u8],
     },
+    /// Tell operators which tables are converting rows or filling indexes.
     DescribeBackgroundWork,
     /// A call that only newer hosts make.
     Unknown,
@@ -102,6 +118,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
+    /// Reads a u32 length, and as many bytes.
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
@@ -155,6 +172,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         },
         6 => Call::Init { argument: reader.rest() },
         7 => Call::Query { payload: reader.rest() },
+        // The first step of a migration has the tag 8, and the later steps have the tag 9.
         8 => Call::Migrate(MigrationStep {
             from: reader.u32()?,
             to: reader.u32()?,
@@ -188,7 +206,8 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     Some((header, call))
 }
 
-/// Splits the payload of a user's command or query into the user and the real payload. A visitor has no user.
+/// Splits the payload of a user's command or query into the user and the real payload. The user is `None` for a
+/// visitor, who has not signed in.
 pub(crate) fn split_user(payload: &[u8]) -> Option<(Option<User>, &[u8])> {
     let mut reader = Reader(payload);
     let user = match str::from_utf8(reader.bytes()?).ok()? {
@@ -203,7 +222,7 @@ pub(crate) fn split_user(payload: &[u8]) -> Option<(Option<User>, &[u8])> {
 pub(crate) enum Returned {
     /// The response or answer; empty for all other calls.
     Response(Vec<u8>),
-    /// A migration needs another step, which receives this cursor.
+    /// A migration or a [`Call::Prepare`] needs another step, which receives this cursor.
     More(Vec<u8>),
 }
 
@@ -216,18 +235,29 @@ impl From<MigrationProgress> for Returned {
     }
 }
 
+// The first byte of an outcome.
+const OUTCOME_RESPONSE: u8 = 0;
+const OUTCOME_ERROR: u8 = 1;
+const OUTCOME_MORE: u8 = 2;
+
+// The first byte of an effect.
+const EFFECT_REQUEST: u8 = 1;
+const EFFECT_SET_TIMER: u8 = 2;
+const EFFECT_CANCEL_TIMER: u8 = 3;
+const EFFECT_CLOSE_SESSION: u8 = 4;
+
 pub(crate) fn encode_outcome(outcome: Result<Returned, Error>) -> Vec<u8> {
     match outcome {
         Ok(Returned::Response(mut payload)) => {
-            payload.insert(0, 0);
+            payload.insert(0, OUTCOME_RESPONSE);
             payload
         }
         Ok(Returned::More(mut cursor)) => {
-            cursor.insert(0, 2);
+            cursor.insert(0, OUTCOME_MORE);
             cursor
         }
         Err(error) => {
-            let mut bytes = vec![1];
+            let mut bytes = vec![OUTCOME_ERROR];
             bytes.extend_from_slice(&error.code().to_le_bytes());
             bytes.extend_from_slice(error.message().as_bytes());
             bytes
@@ -235,9 +265,14 @@ pub(crate) fn encode_outcome(outcome: Result<Returned, Error>) -> Vec<u8> {
     }
 }
 
+/// Returns the effect that sends a request to the clients of these sessions.
 pub(crate) fn request_effect(sessions: &[SessionId], payload: &[u8]) -> Vec<u8> {
-    let mut effect = Vec::with_capacity(5 + 16 * sessions.len() + payload.len());
-    effect.push(1);
+    /// The kind of the effect, and the number of sessions.
+    const HEAD_BYTES: usize = 1 + 4;
+    const SESSION_BYTES: usize = 16;
+    let mut effect =
+        Vec::with_capacity(HEAD_BYTES + SESSION_BYTES * sessions.len() + payload.len());
+    effect.push(EFFECT_REQUEST);
     effect.extend_from_slice(&(sessions.len() as u32).to_le_bytes());
     for session in sessions {
         effect.extend_from_slice(&session.to_bytes());
@@ -247,7 +282,7 @@ pub(crate) fn request_effect(sessions: &[SessionId], payload: &[u8]) -> Vec<u8> 
 }
 
 pub(crate) fn set_timer_effect(due: Timestamp, key: &[u8], payload: &[u8]) -> Vec<u8> {
-    let mut effect = vec![2];
+    let mut effect = vec![EFFECT_SET_TIMER];
     effect.extend_from_slice(&due.as_micros().to_le_bytes());
     effect.extend_from_slice(&(key.len() as u32).to_le_bytes());
     effect.extend_from_slice(key);
@@ -256,11 +291,11 @@ pub(crate) fn set_timer_effect(due: Timestamp, key: &[u8], payload: &[u8]) -> Ve
 }
 
 pub(crate) fn cancel_timer_effect(key: &[u8]) -> Vec<u8> {
-    [&[3], key].concat()
+    [&[EFFECT_CANCEL_TIMER], key].concat()
 }
 
 pub(crate) fn close_session_effect(session: SessionId) -> Vec<u8> {
-    [&[4][..], &session.to_bytes()].concat()
+    [&[EFFECT_CLOSE_SESSION][..], &session.to_bytes()].concat()
 }
 
 #[cfg(test)]
@@ -269,9 +304,11 @@ mod tests {
 
     #[test]
     fn calls_and_reasons_of_newer_hosts_are_not_errors() {
+        // The header has 53 bytes before the tag, and 8 bytes of flags after it.
         let input = |tag: u8, body: &[u8]| [&[0; 53][..], &[tag], &[0; 8], body].concat();
         let unknown = input(200, b"new");
         assert!(matches!(decode_input(&unknown).unwrap().1, Call::Unknown));
+        // A session has ended, for the unknown reason 99 and with no capabilities.
         let ended = input(3, &[99, 0, 0, 0, 0]);
         let (_, ended) = decode_input(&ended).unwrap();
         assert!(matches!(ended, Call::SessionExpired { reason: SessionEnd::Other, .. }));

@@ -4,6 +4,10 @@
 //!
 //! The module sends each *attempt* at a job as a request to the worker's session. The worker answers
 //! with *reports*, which are commands. Both have the form `{"quorate.jobs.NAME":CONTENT}`.
+//!
+//! A worker describes itself with *capabilities*: the names and values with which it opens its session.
+//! A worker may ask to confirm each attempt before it counts. It then first gets the attempt as an *offer*. The
+//! *lease* is the time in which a worker must report, or lose the job.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -40,7 +44,7 @@ pub(crate) fn content<'a>(jobs: &str, message: &'a [u8]) -> Option<&'a [u8]> {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct JobAttempt {
-    /// Number of the job. After a restore from a backup, another job may get it.
+    /// Number of the job. After a restore from a backup, a different job may get the same number.
     pub id: u64,
     /// Idempotency key for other services: 32 hexadecimal digits, equal in all attempts.
     pub key: String,
@@ -62,7 +66,8 @@ impl JobAttempt {
     /// Returns an error after which the job is not tried again.
     #[must_use]
     pub fn give_up(&self, reason: impl Display) -> JobError {
-        JobError::__new(reason, true)
+        let is_final = true;
+        JobError::__new(reason, is_final)
     }
 }
 
@@ -75,6 +80,7 @@ pub struct JobError {
 }
 
 impl JobError {
+    /// For `quorate work`, which decides from an external program's outcome if a failure is final.
     #[doc(hidden)]
     pub fn __new(reason: impl Display, is_final: bool) -> Self {
         Self { message: format!("{reason:#}"), is_final }
@@ -83,7 +89,8 @@ impl JobError {
 
 impl<E: Display> From<E> for JobError {
     fn from(error: E) -> Self {
-        Self::__new(error, false)
+        let is_final = false;
+        Self::__new(error, is_final)
     }
 }
 
@@ -104,6 +111,7 @@ pub(crate) enum Outcome {
     GivenUp,
 }
 
+/// A worker's command about a job.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Report {
@@ -112,8 +120,8 @@ pub(crate) struct Report {
     pub(crate) result: Option<Box<RawValue>>,
     #[serde(default)]
     pub(crate) error: String,
-    /// Asks the library only to store the outcome, and to call the module's function later from a
-    /// timer. So this report succeeds even if that function fails or traps.
+    /// Asks the library only to store the outcome, and to call the module's `#[job_done]` or `#[job_failed]` function
+    /// later from a timer. So this report succeeds even if that function fails or traps.
     #[serde(default)]
     pub(crate) later: bool,
 }
@@ -124,7 +132,8 @@ pub(crate) struct Report {
 /// reports for an attempt that has ended come in this order:
 ///
 /// 1. The outcome.
-/// 2. The same outcome with `later`, in case the module's own function has failed.
+/// 2. The same outcome with the flag `later`, in case the module's `#[job_done]` or `#[job_failed]` function has
+///    failed. The module then only stores the outcome.
 /// 3. If the module cannot even store the result: the next candidate for the result, from step 1.
 ///    After the last candidate, the outcome becomes `failed`.
 #[derive(Debug)]
@@ -133,7 +142,8 @@ pub struct JobReports {
     jobs: String,
     /// The report to send next.
     report: Report,
-    /// The remaining candidates for the result. The output of a program can be read in several ways.
+    /// The remaining candidates for the result. There are several if the worker is an external program, whose output
+    /// can be read in more than one way.
     results: VecDeque<Box<RawValue>>,
 }
 
@@ -148,7 +158,7 @@ impl JobReports {
         Self::plain(jobs, job, Outcome::Begun)
     }
 
-    /// Returns the report of a worker whose confirmation was too late.
+    /// Returns the report that asks for jobs again, after the worker has confirmed an offer too late.
     pub fn ready(jobs: &str, job: u64) -> Self {
         Self::plain(jobs, job, Outcome::Ready)
     }
@@ -158,21 +168,22 @@ impl JobReports {
         Self { jobs: jobs.to_owned(), report, results: VecDeque::new() }
     }
 
-    /// Returns the reports of an attempt that has ended.
+    /// Returns the reports of an attempt that has ended. `results` has the candidates for its result, or its error.
     pub fn new(jobs: &str, job: u64, results: Result<Vec<Box<RawValue>>, JobError>) -> Self {
-        let mut reports = Self::renewal(jobs, job);
         match results {
             Ok(results) => {
+                let mut reports = Self::plain(jobs, job, Outcome::Done);
                 reports.results = results.into();
                 reports.report.result = reports.results.pop_front();
-                reports.report.outcome = Outcome::Done;
+                reports
             }
             Err(JobError { message, is_final }) => {
+                let outcome = if is_final { Outcome::GivenUp } else { Outcome::Failed };
+                let mut reports = Self::plain(jobs, job, outcome);
                 reports.set_error(&message);
-                reports.report.outcome = if is_final { Outcome::GivenUp } else { Outcome::Failed };
+                reports
             }
         }
-        reports
     }
 
     /// Returns the command with the current report.
@@ -183,6 +194,7 @@ impl JobReports {
     /// Moves to the next report, after the module has refused the current one. Returns false if
     /// there is none.
     pub fn refused(&mut self, reason: &str) -> bool {
+        // The next report says why the result was refused. A failed attempt keeps its own error.
         if self.is_done() {
             self.set_error(reason);
         }
@@ -191,7 +203,7 @@ impl JobReports {
             Outcome::Done | Outcome::Failed | Outcome::GivenUp if !is_later => {
                 self.report.later = true;
             }
-            // The module cannot even store the result.
+            // The module cannot even store the result. Try the next candidate, or else report a failure.
             Outcome::Done => {
                 self.report.result = self.results.pop_front();
                 self.report.later = false;

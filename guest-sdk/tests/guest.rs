@@ -50,6 +50,7 @@ fn long_range_is_read_in_order_from_both_ends() {
     run_in_module!(|cx| {
         let mut expected = BTreeMap::new();
         for number in 0..500_u64 {
+            // A prime scatters the keys between -500 and 500.
             let key = (number * 7919 % 1000) as i32 - 500;
             NUMBERS.insert(cx, &key, &number)?;
             expected.insert(key, number);
@@ -61,6 +62,7 @@ fn long_range_is_read_in_order_from_both_ends() {
         expected.reverse();
         let range = NUMBERS.range(cx, -300..=300).descending();
         assert_eq!(range.collect::<Result<Vec<_>>>()?, expected);
+        // A range that runs backwards is empty.
         let (start, end) = (3, 2);
         assert_eq!(NUMBERS.range(cx, start..=end).count(), 0);
         Ok(())
@@ -73,6 +75,7 @@ fn range_is_removed_up_to_a_limit() {
         for key in -2..3 {
             NUMBERS.insert(cx, &key, &0)?;
         }
+        // The last argument of `remove_range` is the limit. A range that runs backwards is empty.
         let (start, end) = (2, -2);
         assert_eq!(NUMBERS.remove_range(cx, start..end, 9)?, 0);
         assert_eq!(NUMBERS.remove_range(cx, -1..2, 0)?, 0);
@@ -85,7 +88,7 @@ fn range_is_removed_up_to_a_limit() {
 
 #[test]
 fn set_is_searched_by_the_first_field_of_its_keys() {
-    fn seconds(cx: &ReadContext, first: &str) -> Result<Vec<u16>> {
+    fn second_fields(cx: &ReadContext, first: &str) -> Result<Vec<u16>> {
         PAIRS.prefix(cx, first).map(|pair| Ok(pair?.1)).collect()
     }
 
@@ -97,14 +100,14 @@ fn set_is_searched_by_the_first_field_of_its_keys() {
                 assert!(!PAIRS.insert(cx, &pair)?);
             }
         }
-        assert_eq!(seconds(cx, "a")?, [1, 0xff, 0x100]);
-        assert!(seconds(cx, "c")?.is_empty());
+        assert_eq!(second_fields(cx, "a")?, [1, 0xff, 0x100]);
+        assert!(second_fields(cx, "c")?.is_empty());
         let pair = ("a".to_owned(), 0xff);
         assert!(PAIRS.remove(cx, &pair)?);
         assert!(!PAIRS.remove(cx, &pair)?);
-        assert_eq!(seconds(cx, "a")?, [1, 0x100]);
+        assert_eq!(second_fields(cx, "a")?, [1, 0x100]);
         assert_eq!(PAIRS.remove_prefix(cx, "a", 1)?, 1);
-        assert_eq!(seconds(cx, "a")?, [0x100]);
+        assert_eq!(second_fields(cx, "a")?, [0x100]);
         assert_eq!(PAIRS.remove_prefix(cx, "a", 100)?, 1);
         assert_eq!(PAIRS.remove_prefix(cx, "a", 100)?, 0);
         assert_eq!(PAIRS.range::<(String, u16)>(cx, ..).count(), 12);
@@ -117,13 +120,15 @@ fn keys_and_values_over_their_limits_are_errors() {
     const NOTE: Item<String, Raw> = Item::new("note");
 
     run_in_module!(|cx| {
-        // The stored key also has "pairs", a zero byte, two bytes after the text, and the number.
+        // A stored key has at most 1024 bytes. Besides the text, it has "pairs" with a zero byte (6), the terminator of
+        // the text (2), and the number (2).
         let longest = "k".repeat(1024 - 6 - 2 - 2);
         PAIRS.insert(cx, &(longest.clone(), 1))?;
         assert_eq!(PAIRS.prefix(cx, longest.as_str()).count(), 1);
         let too_long = PAIRS.insert(cx, &(longest + "k", 1));
         assert_eq!(too_long.unwrap_err().code(), Error::KEY_TOO_LONG);
 
+        // A value has at most 1 MiB.
         NOTE.set(cx, &"x".repeat(1 << 20))?;
         let too_large = NOTE.set(cx, &"x".repeat((1 << 20) + 1));
         assert_eq!(too_large.unwrap_err().code(), Error::VALUE_TOO_LARGE);
@@ -154,14 +159,14 @@ fn values_are_converted_in_pieces_and_each_once() {
             SCORES.insert(cx, &key, &u64::from(key))?;
         }
         let mut next = Some(Vec::new());
-        let mut pieces = Vec::new();
+        let mut piece_sizes = Vec::new();
         while let Some(from) = next {
             let convert = |key: &u32, score: u64| Ok(format!("{key}:{}", score * 2));
             let piece = TEXTS.migrate_values::<_, _, Json>(cx, &from, 3, convert)?;
-            pieces.push(piece.entries);
+            piece_sizes.push(piece.entries);
             next = piece.next;
         }
-        assert_eq!(pieces, [3, 3, 1, 0]);
+        assert_eq!(piece_sizes, [3, 3, 1, 0]);
         let texts: Vec<(u32, String)> = TEXTS.range::<u32>(cx, ..).collect::<Result<_>>()?;
         let texts: Vec<String> = texts.into_iter().map(|(_, text)| text).collect();
         assert_eq!(texts, ["0:0", "1:2", "2:4", "3:6", "4:8", "5:10", "6:12"]);
@@ -206,7 +211,7 @@ fn collections_are_renamed_in_pieces() {
 #[test]
 fn map_is_migrated_in_steps_and_each_entry_once() {
     run_in_module!(|cx| {
-        // The last step finds no more entries.
+        // A step visits at most `limit` of the 25 entries. One more step then finds that none is left.
         for (limit, steps) in [(1, 26), (7, 5), (25, 2), (200, 2)] {
             for key in 0..25 {
                 NUMBERS.insert(cx, &key, &0)?;

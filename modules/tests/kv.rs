@@ -1,4 +1,8 @@
 //! Tests of the key-value store, natively and as WebAssembly.
+//!
+//! `native_and_wasm!` runs each listed function twice, with a `start` that creates either kind of simulation.
+//! `sim.requests` returns the notifications that a session has received and not acknowledged. `sim.state` returns
+//! all that the module has stored, which includes its watches.
 
 mod payloads;
 
@@ -57,6 +61,7 @@ fn get(sim: &mut Sim<Kv>, key: &str) -> Option<String> {
     }
 }
 
+/// Returns the keys of a range, joined with spaces, and whether the range has more.
 fn range(sim: &mut Sim<Kv>, start: &str, end: Option<&str>, limit: u32) -> (String, bool) {
     let query = Query::Range { start: start.into(), end: end.map(str::to_owned), limit };
     match sim.query(&query).unwrap() {
@@ -136,6 +141,7 @@ fn a_watcher_is_told_the_present_value_and_then_every_change_in_order(start: fn(
     ];
     assert_eq!(sim.requests(bob), notifications);
     assert_eq!(sim.requests(alice), []);
+    // Acknowledge the first four notifications.
     sim.acknowledge(bob, 4).unwrap();
     assert_eq!(sim.requests(bob), notifications[4..]);
 }
@@ -143,14 +149,14 @@ fn a_watcher_is_told_the_present_value_and_then_every_change_in_order(start: fn(
 fn watching_twice_is_watching_once_and_unwatch_ends_it(start: fn() -> Sim<Kv>) {
     let (mut sim, session) = start_with_session(start);
     sim.call(session, set("a", "1")).unwrap();
-    let unwatched = sim.state();
+    let state_without_watch = sim.state();
     sim.call(session, watch("a")).unwrap();
     sim.call(session, watch("a")).unwrap();
     assert_eq!(sim.requests(session), [changed("a", "1")]);
     let unwatch = Command::Unwatch { key: "a".into() };
     assert_eq!(sim.call(session, &unwatch), Ok(Response::Done));
     assert_eq!(sim.call(session, &unwatch), Ok(Response::Done));
-    assert_eq!(sim.state(), unwatched);
+    assert_eq!(sim.state(), state_without_watch);
     sim.call(session, set("a", "2")).unwrap();
     assert_eq!(sim.requests(session), [changed("a", "1")]);
 }
@@ -187,6 +193,7 @@ fn a_range_is_in_order_and_ends_before_its_end(start: fn() -> Sim<Kv>) {
         sim.call(session, set(key, key)).unwrap();
     }
     let keys = |keys: &str, more| (keys.to_owned(), more);
+    // The empty key comes first, so the list begins with a space.
     assert_eq!(range(&mut sim, "", None, 100), keys(" a a\0 ab b c ü", false));
     assert_eq!(range(&mut sim, "a", Some("b"), 100), keys("a a\0 ab", false));
     assert_eq!(range(&mut sim, "a", Some("b"), 3), keys("a a\0 ab", false));
@@ -224,13 +231,16 @@ fn largest_key_and_value_are_stored_and_sent(start: fn() -> Sim<Kv>) {
         answer,
         Answer::Range { entries: vec![Entry { key: keys[0].clone(), value }], more: true }
     );
+    // The answer has one entry because each of them exceeds the size limit of a range on its own.
     const { assert!(RANGE_BYTES_MAX <= VALUE_BYTES_MAX) };
     sim.expire(session);
+    // The watches are gone, and only the two values remain.
     assert_eq!(sim.state().len(), 2);
 }
 
 fn what_is_too_long_is_an_error_with_its_code(start: fn() -> Sim<Kv>) {
     let (mut sim, session) = start_with_session(start);
+    // The limit counts bytes, and "ü" has two.
     let long_key = "ü".repeat(KEY_BYTES_MAX / 2) + "x";
     let long_value = "v".repeat(VALUE_BYTES_MAX + 1);
     for command in [

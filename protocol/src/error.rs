@@ -1,4 +1,6 @@
 //! Errors of the encoder and the decoder.
+//!
+//! A *frame* is one encoded message. Version 1 of the protocol is that of zio-raft, and version 2 is Quorate's own.
 
 /// Reason why a frame cannot be decoded. Offsets count from the start of the frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -9,7 +11,7 @@ pub enum DecodeError {
     FrameTooLong {
         /// Length of the frame.
         bytes: usize,
-        /// Longest frame that is decoded.
+        /// Maximum length of a frame.
         bytes_max: usize,
     },
     /// The frame ends within a field of fixed length.
@@ -77,7 +79,7 @@ pub enum DecodeError {
         /// Identifier from the frame.
         id: i64,
     },
-    /// A nonce is 0.
+    /// A nonce, the number that matches an answer to its message, is 0.
     #[error("nonce is 0")]
     ZeroNonce,
     /// Version 1: a session needs at least one capability.
@@ -96,7 +98,7 @@ pub enum DecodeError {
         field: &'static str,
         /// Number of entries from the frame.
         count: usize,
-        /// Most entries that are decoded.
+        /// Maximum number of entries.
         count_max: usize,
     },
     /// Version 2: the frame has bytes after the message. Version 1 ignores them.
@@ -118,7 +120,7 @@ pub enum EncodeError {
         field: &'static str,
         /// Length in bytes, or number of entries.
         length: usize,
-        /// Greatest length that can be encoded.
+        /// Maximum length that can be encoded.
         length_max: usize,
     },
     /// Version 1: a request id is greater than 2^63 - 1.

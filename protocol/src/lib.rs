@@ -5,7 +5,7 @@
 //!
 //! - [`v2`] is the version of Quorate's own clients. `docs/internals/protocol.md` in the manual specifies
 //!   it, with the rules for sessions, commands and queries.
-//! - [`v1`] is the wire format of zio-raft, for its existing clients.
+//! - [`v1`] is the wire format of zio-raft, a Raft library for Scala, for its existing clients.
 //!
 //! This crate only encodes and decodes. It does no I/O and uses no clock.
 //!

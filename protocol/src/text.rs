@@ -1,4 +1,5 @@
-//! Text as editors save it. All readers of text files in Quorate use this module.
+//! Decodes text files, whatever line endings and byte order marks an editor has given them. All readers of text
+//! files in Quorate use this module.
 
 /// Removes the byte order mark of UTF-8 from the start of `bytes`.
 pub fn without_byte_order_mark(bytes: &[u8]) -> &[u8] {

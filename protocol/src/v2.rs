@@ -1,7 +1,7 @@
-//! Version 2, which Quorate's own clients use.
+//! Version 2 of the protocol between clients and nodes, which Quorate's own clients use.
 //!
 //! All integers are big-endian. A payload is its length as `u32`, then its bytes. A text is its
-//! length as `u16`, then its UTF-8. An optional member is the byte 0, or the byte 1 and the member.
+//! length as `u16`, then its UTF-8. An optional [`Member`] is the byte 0, or the byte 1 and the member.
 //! Bytes after a message are an error. An addition needs a new [`Revision`].
 
 mod client;

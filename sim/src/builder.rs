@@ -74,11 +74,13 @@ pub struct Builder {
     second_run: SecondRun,
     #[cfg(feature = "wasm")]
     engine: Option<Arc<quorate_engine::Engine>>,
+    /// For each call of [`Builder::stand_in`], the hash of the name, and the code that runs in its place.
     #[cfg(feature = "wasm")]
     stand_ins: Vec<(ModuleHash, Replacement)>,
 }
 
-/// The module and engine for the second run of each operation.
+/// The module and engine for the second run of each operation. The simulator runs everything twice, to find
+/// behaviour that is not deterministic.
 #[cfg(feature = "wasm")]
 #[derive(Clone, Default)]
 enum SecondRun {
@@ -136,7 +138,7 @@ impl Builder {
     }
 
     /// Sets the seed for the module's random numbers. Simulations with the same seed behave
-    /// equally.
+    /// identically.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
@@ -165,8 +167,8 @@ impl Builder {
         self
     }
 
-    /// Lets the bytes `name` stand for the module `code`. A simulation then stores and hashes only them, which makes
-    /// thousands of deployments of a large module affordable.
+    /// Lets the bytes `name` stand for the module `code`. A simulation then stores and hashes only `name`, which
+    /// makes thousands of deployments of a large module affordable.
     #[cfg(feature = "wasm")]
     #[doc(hidden)]
     #[must_use]
@@ -205,7 +207,7 @@ impl Builder {
         let library = Arc::new(Library::native());
         let code = native_code::<M>();
         register::<M>(&library, &code)?;
-        let mut machine = self.machine(Arc::clone(&library), library, Compare::Effects);
+        let mut machine = self.machine_with_one_library(library);
         machine.install(&code, &self.argument)?;
         Ok(Sim::of(machine, self.checks))
     }
@@ -242,7 +244,7 @@ impl Builder {
     #[cfg(feature = "wasm")]
     pub fn from_snapshot<M>(self, path: impl AsRef<Path>) -> Result<Sim<M>, StartError> {
         let library = Arc::new(Library::with_engine(self.chosen_engine()?));
-        let mut machine = self.machine(Arc::clone(&library), library, Compare::Effects);
+        let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.load_active()?;
         Ok(Sim::of(machine, self.checks))
@@ -252,14 +254,14 @@ impl Builder {
     /// code in place of the active module.
     ///
     /// # Errors
-    /// As [`Builder::from_snapshot`]. Also [`StartError::Snapshot`] if `M` has another name or
-    /// state version than the active module.
+    /// As [`Builder::from_snapshot`]. Also [`StartError::Snapshot`] if `M` differs from the active
+    /// module in its name or state version.
     pub fn native_from_snapshot<M: ExportedModule>(
         self,
         path: impl AsRef<Path>,
     ) -> Result<Sim<M>, StartError> {
         let library = Arc::new(Library::native());
-        let mut machine = self.machine(Arc::clone(&library), library, Compare::Effects);
+        let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.replace_active_module::<M>()?;
         Ok(Sim::of(machine, self.checks))
@@ -267,44 +269,50 @@ impl Builder {
 
     #[cfg(feature = "wasm")]
     fn start_wasm<M>(self, code: &[u8]) -> Result<Sim<M>, StartError> {
-        let (library, second_library, compare) = self.libraries(code)?;
-        let mut machine = self.machine(library, second_library, compare);
+        let mut machine = self.wasm_machine(code)?;
         machine.install(code, &self.argument)?;
         Ok(Sim::of(machine, self.checks))
     }
 
     #[cfg(feature = "wasm")]
     fn chosen_engine(&self) -> Result<Arc<quorate_engine::Engine>, StartError> {
-        Ok(self.engine.clone().map_or_else(crate::wasm::shared_engine, Ok)?)
+        match &self.engine {
+            Some(engine) => Ok(Arc::clone(engine)),
+            None => Ok(crate::wasm::shared_engine()?),
+        }
     }
 
+    /// Returns an empty machine whose second run is as [`SecondRun`] says. `code` is the module that it will install.
     #[cfg(feature = "wasm")]
-    fn libraries(&self, code: &[u8]) -> Result<(Arc<Library>, Arc<Library>, Compare), StartError> {
-        let library = |engine: &Arc<quorate_engine::Engine>| {
+    fn wasm_machine(&self, code: &[u8]) -> Result<SimMachine, StartError> {
+        let new_library = |engine: &Arc<quorate_engine::Engine>| {
             let library = Library::with_engine(Arc::clone(engine));
-            for (hash, code) in &self.stand_ins {
-                library.replace(*hash, code.clone());
+            for (hash, real_code) in &self.stand_ins {
+                library.replace(*hash, real_code.clone());
             }
             Arc::new(library)
         };
         Ok(match &self.second_run {
-            SecondRun::Same => {
-                let library = library(&self.chosen_engine()?);
-                (Arc::clone(&library), library, Compare::Effects)
-            }
+            SecondRun::Same => self.machine_with_one_library(new_library(&self.chosen_engine()?)),
             SecondRun::OtherBuild(other) => {
                 let engine = self.chosen_engine()?;
-                let second_library = library(&engine);
+                let second_library = new_library(&engine);
                 second_library
                     .replace(quorate_core::stored_modules::hash_of(code), replacement(other));
-                (library(&engine), second_library, Compare::Effects)
+                self.machine(new_library(&engine), second_library, Compare::Effects)
             }
             SecondRun::TwoEngines(first, second) => {
-                (library(first), library(second), Compare::EffectsAndFuel)
+                self.machine(new_library(first), new_library(second), Compare::EffectsAndFuel)
             }
         })
     }
 
+    /// Returns an empty machine that uses the same modules for both runs of each operation.
+    fn machine_with_one_library(&self, library: Arc<Library>) -> SimMachine {
+        self.machine(Arc::clone(&library), library, Compare::Effects)
+    }
+
+    /// Returns an empty machine. Each of the two runs has a [`Library`], which finds modules by their hash.
     fn machine(
         &self,
         library: Arc<Library>,
@@ -338,6 +346,7 @@ pub(crate) fn native_code<M: ExportedModule>() -> Vec<u8> {
     [b"native ", name.as_bytes(), b" ", M::MANIFEST].concat()
 }
 
+/// Makes `library` run the native module `M` for `code`, the result of [`native_code`].
 pub(crate) fn register<M: ExportedModule>(
     library: &Library,
     code: &[u8],

@@ -1,4 +1,8 @@
 //! The functions of a module as methods of the simulator.
+//!
+//! `#[module]` generates a method for each command and query, on every type that implements [`Caller`]. This file
+//! implements it for a call without a session, in a session, and as a user. Errors of the module are returned, but
+//! `expect_sound` panics if the simulation finds a broken rule, such as a result that is not deterministic.
 
 use quorate_guest::{Caller, Module, SessionId, TypedCall, User};
 
@@ -86,6 +90,7 @@ impl<M: Module> Caller<M> for UserCaller<'_, M> {
     }
 }
 
+/// Encodes a call, passes the payload to `run`, and decodes the result.
 fn send<T: 'static>(
     call: &TypedCall<T>,
     run: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,

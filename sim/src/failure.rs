@@ -23,7 +23,7 @@ pub enum Failure {
     Refused(Refusal),
     /// The session does not exist, or has ended.
     NoSession,
-    /// The client gave up the command before it was executed.
+    /// The client abandoned the command before it was executed.
     Void,
 }
 
@@ -70,7 +70,7 @@ impl<E: NamedError> From<E> for Failure {
 pub struct Trapped {
     /// The kind of trap, which a cluster stores as the result.
     pub trap: Trap,
-    /// Message and place of a panic, or the functions that were running. `None` if nothing is
+    /// Message and source location of a panic, or the functions that were running. `None` if nothing is
     /// known.
     pub detail: Option<String>,
 }
@@ -176,7 +176,7 @@ pub enum Problem {
          numbers from Context::random"
     )]
     Divergence(Box<Divergence>),
-    /// A payload has other bytes after it was decoded and encoded again; see
+    /// A payload has different bytes after it was decoded and encoded again; see
     /// [`Checks::codec`](crate::Checks::codec).
     #[error(
         "the codec changes the {kind} {bytes} to {again}\n  hint: decoding and encoding a payload must keep \
@@ -193,7 +193,7 @@ pub enum Problem {
     /// The new module of an upgrade cannot decode a value, although the migration succeeded.
     #[error("the new module cannot read the data: {0}")]
     UnreadableData(String),
-    /// The module sets timers again and again for the same time, so time cannot advance.
+    /// The module keeps setting timers for the same time, so time cannot advance.
     #[error("{fired} timers fired within {advanced_us} us, and more are due")]
     EndlessTimers {
         /// Number of timers that fired.
@@ -234,7 +234,7 @@ pub enum StartError {
         why: Box<NotActivated>,
     },
     /// A cluster would refuse the upgrade, because the new module would lose stored data, or read it with
-    /// another meaning. The text names each place and its remedy.
+    /// a different meaning. The text names each affected field or collection, and its remedy.
     #[error("the new module would lose or change stored data:{0}")]
     LosesData(String),
     /// The file is not a valid snapshot, or does not fit the module.

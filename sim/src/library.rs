@@ -25,9 +25,11 @@ pub(crate) struct Library {
     /// WebAssembly modules that run in place of the module with the given hash.
     #[cfg(feature = "wasm")]
     replacements: Mutex<BTreeMap<ModuleHash, Replacement>>,
+    /// Collects the log lines of the modules, and the details of their traps.
     notes: Notes,
 }
 
+/// The hash and the code of a module that runs in place of another.
 #[cfg(feature = "wasm")]
 pub(crate) type Replacement = (ModuleHash, std::sync::Arc<[u8]>);
 
@@ -39,6 +41,7 @@ pub(crate) fn replacement(code: &[u8]) -> Replacement {
 #[derive(Clone)]
 struct NativeModule {
     manifest: Manifest,
+    /// Calls an export of the module.
     call: Call,
 }
 
@@ -85,6 +88,7 @@ impl Library {
     }
 }
 
+/// The highest engine level, the version of the rules for WebAssembly, that this library can run.
 #[cfg(feature = "wasm")]
 const LEVEL_MAX: u32 = quorate_engine::LEVEL;
 /// Native code runs at every engine level.

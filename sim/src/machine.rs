@@ -125,9 +125,11 @@ pub enum PayloadKind {
 /// [`Sim::into_machine`](crate::Sim::into_machine) returns this type.
 pub struct SimMachine {
     pub(crate) state: Arc<InMemoryState>,
+    /// Modules for the first run of each operation.
     library: Arc<Library>,
     /// Modules for the second run of each operation.
     second_library: Arc<Library>,
+    /// The parts of the two runs that must be equal.
     compare: Compare,
     checks: Checks,
     limits: Limits,
@@ -138,12 +140,13 @@ pub struct SimMachine {
     clients: BTreeMap<SessionId, Client>,
     sessions_created: u128,
     fuel: Fuel,
+    /// Number of module calls, without the second runs.
     calls: u64,
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
-    /// During an upgrade, the keys that it has written.
+    /// The keys that the current upgrade has written. `None` outside of an upgrade.
     written: Option<BTreeSet<Vec<u8>>>,
 }
 
@@ -169,18 +172,19 @@ pub(crate) struct MachineConfig {
     pub(crate) start_us: u64,
 }
 
-/// An applied operation, and the module calls that it made.
+/// An applied log entry, and the module calls that it made. Except in an upload, an entry has only one operation.
 struct AppliedOperation {
     applied: EntryResult,
     calls: Vec<RecordedCall>,
 }
 
 impl AppliedOperation {
+    /// Removes and returns the result of the entry's first operation.
     fn result(&mut self) -> OperationResult {
         self.applied.results.remove(0)
     }
 
-    /// Returns the failure of the call with this tag, if that call was made and failed.
+    /// Returns the failure of the first call whose kind is `tag`. `None` if that call succeeded or was not made.
     fn failure(&self, tag: u8) -> Option<Failure> {
         let call = self.calls.iter().find(|call| call.tag == Some(tag));
         call.and_then(failure_of)
@@ -234,6 +238,7 @@ impl SimMachine {
         self.run_query(Export::Query, |target| target.input(session, payload))
     }
 
+    /// Calls an export for queries. `input` builds its input, which depends on the active module.
     fn run_query(
         &mut self,
         export: Export,
@@ -274,7 +279,7 @@ impl SimMachine {
         self.call_outside_log("a conversion", export, &input, fuel, Access::Nothing)
     }
 
-    /// Calls the module without a log entry. Writes are dropped.
+    /// Calls the module as [`SimMachine::record_outside_log`] does, and returns only the result.
     fn call_outside_log(
         &mut self,
         operation: &str,
@@ -284,12 +289,18 @@ impl SimMachine {
         access: Access,
     ) -> SimResult<Vec<u8>> {
         let call = self.record_outside_log(operation, export, input, fuel, access)?;
-        match (failure_of(&call), call.outcome) {
-            (None, Ok(ModuleReturn::Success(payload))) => Ok(Ok(payload)),
-            (failure, _) => Ok(Err(failure.unwrap_or(Failure::Void))),
+        if let Some(failure) = failure_of(&call) {
+            return Ok(Err(failure));
+        }
+        match call.outcome {
+            Ok(ModuleReturn::Success(payload)) => Ok(Ok(payload)),
+            // Only a migration may ask for another step, so this does not occur.
+            _ => Ok(Err(Failure::Void)),
         }
     }
 
+    /// Calls the module without a log entry, and compares the call with a second run. The state does not change: writes
+    /// are only recorded. `operation` describes the call in an error message.
     fn record_outside_log(
         &mut self,
         operation: &str,
@@ -303,12 +314,13 @@ impl SimMachine {
         if self.checks.twice {
             let (library, mode) = self.second_run();
             let second_calls = self.record_call(&library, mode, export, input, fuel, access)?;
-            self.compare(operation, &calls, &second_calls)?;
+            self.check_equal_calls(operation, &calls, &second_calls)?;
         }
-        self.count(&calls);
+        self.add_to_totals(&calls);
         Ok(calls.pop().expect("one call was made"))
     }
 
+    /// Calls the active module once, and returns a list with the record of this call.
     fn record_call(
         &self,
         library: &Arc<Library>,
@@ -339,13 +351,14 @@ impl SimMachine {
     fn second_run(&self) -> (Arc<Library>, InstanceMode) {
         let mode = match self.compare {
             Compare::Effects => InstanceMode::Reused,
-            // A reused instance may need other fuel, because its memory is not empty.
+            // A reused instance may need a different amount of fuel, because its memory is not empty.
             Compare::EffectsAndFuel => InstanceMode::Fresh,
         };
         (Arc::clone(&self.second_library), mode)
     }
 
-    fn compare(
+    /// Fails if the module calls of the two runs differ.
+    fn check_equal_calls(
         &self,
         operation: &str,
         first: &[RecordedCall],
@@ -362,6 +375,7 @@ impl SimMachine {
         self.apply_skipping(operation, &[])
     }
 
+    /// Like [`SimMachine::apply`], but leaves out what `skips` names, as nodes do after `quorate repair skip`.
     fn apply_skipping(
         &mut self,
         operation: Operation,
@@ -370,6 +384,7 @@ impl SimMachine {
         self.apply_entry(vec![operation], skips)
     }
 
+    /// Applies operations as the next log entry. Keeps the first run, if the second one agrees with it.
     fn apply_entry(
         &mut self,
         operations: Vec<Operation>,
@@ -393,14 +408,15 @@ impl SimMachine {
         let state = Arc::clone(&self.state);
         let first = run(state, Arc::clone(&self.library), InstanceMode::Fresh)?;
         if self.checks.twice {
-            let state = if self.checks.snapshots && index.is_power_of_two() {
+            let tests_snapshot = self.checks.snapshots && index.is_power_of_two();
+            let state = if tests_snapshot {
                 Arc::new(self.restored_from_snapshot()?)
             } else {
                 Arc::clone(&self.state)
             };
             let (library, mode) = self.second_run();
             let second = run(state, library, mode)?;
-            self.compare(&description, &first.calls, &second.calls)?;
+            self.check_equal_calls(&description, &first.calls, &second.calls)?;
             if first.applied.hash != second.applied.hash {
                 return Err(Problem::Inconsistent(format!(
                     "two runs of {description} made equal module calls, but their states differ"
@@ -411,7 +427,8 @@ impl SimMachine {
         Ok(first)
     }
 
-    /// Keeps the writes of an applied entry, and records failed hooks.
+    /// Keeps the writes of an applied entry, advances index and time, forgets the clients of ended sessions, and
+    /// records the module calls.
     fn commit(&mut self, index: u64, operation: &AppliedOperation) {
         let applied = &operation.applied;
         Arc::make_mut(&mut self.state).write(applied.writes.clone());
@@ -425,8 +442,12 @@ impl SimMachine {
                 self.clients.remove(&clients::guest_id(*session));
             }
         }
-        self.count(&operation.calls);
-        for call in &operation.calls {
+        self.add_to_totals(&operation.calls);
+        self.record_failed_hooks(&operation.calls);
+    }
+
+    fn record_failed_hooks(&mut self, calls: &[RecordedCall]) {
+        for call in calls {
             let is_hook = matches!(
                 call.tag,
                 Some(tag::SESSION_EXPIRED | tag::REQUEST_ACKNOWLEDGED | tag::TIMER)
@@ -438,7 +459,8 @@ impl SimMachine {
         }
     }
 
-    fn count(&mut self, calls: &[RecordedCall]) {
+    /// Counts the calls and their fuel, and keeps their log lines.
+    fn add_to_totals(&mut self, calls: &[RecordedCall]) {
         self.fuel.add(calls);
         self.calls += calls.len() as u64;
         for note in calls.iter().flat_map(|call| &call.notes) {
@@ -448,14 +470,15 @@ impl SimMachine {
         }
     }
 
-    /// Gives later operations other random numbers.
+    /// Gives later operations different random numbers.
     pub(crate) fn reseed(&mut self, seed: u64) {
         self.seed = seed;
     }
 
+    /// Derives the random seed of one entry. The multiplication by an odd constant mixes the bits.
     fn entry_seed(&self, index: u64) -> [u8; 16] {
-        let mixed = u128::from(self.seed) << 64 | u128::from(index);
-        mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_le_bytes()
+        let seed_and_index = u128::from(self.seed) << 64 | u128::from(index);
+        seed_and_index.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_le_bytes()
     }
 
     fn active(&self) -> Result<ActiveModule, Problem> {
@@ -484,6 +507,7 @@ impl SimMachine {
     /// Returns all keys and values that the module stored.
     pub fn data(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let data = self.state.0.range(vec![MODULE_DATA]..vec![MODULE_DATA + 1]);
+        // The first byte of each key is `MODULE_DATA`, which the module does not see.
         data.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect()
     }
 
@@ -492,12 +516,14 @@ impl SimMachine {
     /// # Errors
     /// A [`Problem`] if the simulated data is damaged.
     pub fn timers(&self) -> Result<Vec<(Timestamp, Vec<u8>)>, Problem> {
-        let due = query::due_timers(&*self.state, u64::MAX - 1, usize::MAX)?;
-        let timer = |timer: query::DueTimer| match TimerEvent::from_name(&timer.name)? {
+        let end_of_time_us = u64::MAX - 1;
+        let all = query::due_timers(&*self.state, end_of_time_us, usize::MAX)?;
+        // Leave out the timers that `core` sets for itself.
+        let of_module = |timer: query::DueTimer| match TimerEvent::from_name(&timer.name)? {
             TimerEvent::Module(key) => Some((Timestamp::from_micros(timer.due_us), key.to_vec())),
             TimerEvent::SessionEnd(_) => None,
         };
-        Ok(due.into_iter().filter_map(timer).collect())
+        Ok(all.into_iter().filter_map(of_module).collect())
     }
 
     /// Returns the fuel that the module used so far.

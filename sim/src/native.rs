@@ -1,8 +1,9 @@
-//! Runs native modules as `core` runs WebAssembly modules.
+//! Runs native modules as `core` runs WebAssembly modules. A *native* module is Rust code that is compiled into the
+//! test itself.
 //!
 //! The host functions are those of core's [`CallContext`], so keys, values, writes, effects and
-//! responses have the same limits as on a node. Only the engine limits fuel, memory and stack, so
-//! native code has none of these limits.
+//! responses have the same limits as on a node. Fuel, memory and stack are unlimited, because
+//! only the WebAssembly engine can limit them.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -20,7 +21,7 @@ use crate::notes::{Note, Notes};
 /// Calls an export of a native module.
 pub(crate) type Call = fn(&dyn Host, guest::Export, &[u8]) -> Result<Vec<u8>, CallAborted>;
 
-/// The fields of a manifest that admission reads.
+/// The fields of a manifest that a node reads when it checks a new module.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct ManifestSection {
@@ -48,6 +49,7 @@ pub(crate) fn manifest_of<M: ExportedModule>() -> Result<Manifest, String> {
 /// An instance of a native module. All instances share the `static`s of the process.
 pub(crate) struct NativeInstance {
     call: Call,
+    /// Collects the module's log lines, and the messages of its panics.
     notes: Notes,
 }
 
@@ -74,14 +76,15 @@ impl Instance for NativeInstance {
         let host = ContextHost { context: RefCell::new(context), notes: &self.notes };
         let outcome = match (self.call)(&host, guest_export(export), input) {
             Ok(bytes) => {
-                let is_migration =
+                let may_take_steps =
                     matches!(export, Export::Migrate | Export::MigrateDown | Export::Prepare);
-                decode_outcome(bytes, is_migration)
+                decode_outcome(bytes, may_take_steps)
             }
             Err(CallAborted::Panicked(panic)) => {
                 self.notes.add(Note::Trapped(describe_panic(&panic)));
                 Err(Trap::Panicked)
             }
+            // A host function has failed. `reason` is the error that `value_or_abort` has passed on.
             Err(CallAborted::ByHost(reason)) => {
                 match reason.downcast::<CallError>().map(|error| *error) {
                     Ok(CallError::Trap(trap)) => Err(trap),
@@ -119,7 +122,9 @@ fn guest_export(export: Export) -> guest::Export {
     }
 }
 
-fn decode_outcome(mut bytes: Vec<u8>, is_migration: bool) -> Result<ModuleReturn, Trap> {
+/// Decodes the result of an export (docs/internals/module-abi.md, "Outcome"). The first byte is 0 for success, 1 for an
+/// application error, and 2 if the call needs another step. Only migrations and preparations may take steps.
+fn decode_outcome(mut bytes: Vec<u8>, may_take_steps: bool) -> Result<ModuleReturn, Trap> {
     match bytes.as_slice() {
         [0, ..] => {
             bytes.remove(0);
@@ -129,7 +134,7 @@ fn decode_outcome(mut bytes: Vec<u8>, is_migration: bool) -> Result<ModuleReturn
             code: u32::from_le_bytes([*a, *b, *c, *d]),
             payload: payload.to_vec(),
         }),
-        [2, ..] if is_migration => {
+        [2, ..] if may_take_steps => {
             bytes.remove(0);
             Ok(ModuleReturn::NextStep(bytes))
         }
@@ -143,13 +148,14 @@ struct ContextHost<'a> {
     notes: &'a Notes,
 }
 
-/// Returns the value of a host function, or aborts the call.
+/// Returns the value of a host function. On an error, ends the module's call, as a trap would in WebAssembly.
 fn value_or_abort<T>(result: Result<T, CallError>) -> T {
     result.unwrap_or_else(|error| guest::abort_call(error))
 }
 
+/// Returns the end of a range. An empty end means that the range has none.
 fn end_of(range: KeyRange<'_>) -> Option<&[u8]> {
-    (!range.end.is_empty()).then_some(range.end)
+    if range.end.is_empty() { None } else { Some(range.end) }
 }
 
 impl Host for ContextHost<'_> {
@@ -196,7 +202,9 @@ impl Host for ContextHost<'_> {
                 Parts::Keys => &[],
                 Parts::KeysAndValues => value,
             };
+            // Count as the ABI does, which writes two lengths of 4 bytes before each key and value.
             bytes += 8 + key.len() + value.len();
+            // The first entry is returned even if it exceeds the limit.
             if bytes > max_bytes && !entries.is_empty() {
                 return Visit::Stop;
             }

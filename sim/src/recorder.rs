@@ -1,4 +1,7 @@
 //! Records every module call that `core` makes.
+//!
+//! The simulator applies each entry with the modules of a [`Recorder`]. From the recorded calls, it gets the fuel and
+//! the log lines, and can compare two runs of the same entry.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,17 +17,21 @@ use quorate_core::state::{Fault, Value};
 use crate::library::Library;
 use crate::notes::Note;
 
+/// Position of the tag in the input of a call. The header ends with the tag, and then 8 bytes of flags.
+const TAG_OFFSET: usize = HEADER_BYTES - 9;
+
 /// A module call, with its result, writes and effects.
 #[derive(Debug, Clone)]
 pub(crate) struct RecordedCall {
     pub(crate) export: Export,
-    /// Tag of the input (docs/internals/module-abi.md, "Input").
+    /// The kind of the call (docs/internals/module-abi.md, "Input"). `None` for conversions from and to JSON.
     pub(crate) tag: Option<u8>,
     pub(crate) outcome: Result<ModuleReturn, Trap>,
     pub(crate) fuel: u64,
     /// Written keys. `None` means that the key was deleted.
     pub(crate) writes: BTreeMap<Vec<u8>, Option<Value>>,
     pub(crate) effects: Vec<Effect>,
+    /// Log lines of the module, and details of a trap.
     pub(crate) notes: Vec<Note>,
 }
 
@@ -43,14 +50,14 @@ impl RecordedCall {
 pub(crate) enum InstanceMode {
     /// New instances, as on a node.
     Fresh,
-    /// Instances that have just made the same call, whose writes were dropped. Results then change
-    /// if a module keeps data in its memory, or if they depend on the order of a `HashMap`.
+    /// Each call runs twice in the same instance, and only the second run counts. Its result differs from that of a
+    /// new instance if the module keeps data in its memory, or depends on the order of a `HashMap`.
     Reused,
 }
 
 type Calls = Arc<Mutex<Vec<RecordedCall>>>;
 
-/// Wraps a library, and records the calls of its modules.
+/// Wraps the [`Library`] that has all modules of a simulation, and records their calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Recorder {
     library: Arc<Library>,
@@ -98,27 +105,28 @@ impl Instance for RecordingInstance {
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
         let library = &self.recorder.library;
+        // Drop the notes of earlier calls.
         library.take_notes();
-        let mut ran = self.instance.call(export, input, fuel, context)?;
-        if self.recorder.mode == InstanceMode::Reused && !ran.discard_instance {
+        let mut result = self.instance.call(export, input, fuel, context)?;
+        if self.recorder.mode == InstanceMode::Reused && !result.discard_instance {
+            // The first call has only made the instance a used one. Drop its results, and record a second call.
             context.roll_back();
             library.take_notes();
-            ran = self.instance.call(export, input, fuel, context)?;
+            result = self.instance.call(export, input, fuel, context)?;
         }
         let has_header = !matches!(export, Export::PayloadFromJson | Export::PayloadToJson);
-        // The last 8 bytes of the header are flags, and the tag is before them.
-        let tag = if has_header { input.get(HEADER_BYTES - 9).copied() } else { None };
+        let tag = if has_header { input.get(TAG_OFFSET).copied() } else { None };
         let call = RecordedCall {
             export,
             tag,
-            outcome: ran.outcome.clone(),
-            fuel: ran.fuel,
+            outcome: result.outcome.clone(),
+            fuel: result.fuel,
             writes: context.writes().map(|(key, value)| (key.to_vec(), value.cloned())).collect(),
             effects: context.effects().to_vec(),
             notes: library.take_notes(),
         };
         let calls = &self.recorder.calls;
         calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
-        Ok(ran)
+        Ok(result)
     }
 }

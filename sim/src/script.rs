@@ -1,5 +1,10 @@
 //! Scripts that test a module: one step per line, with its expected result
-//! (docs/reference/scripts.md).
+//! (docs/reference/scripts.md). `quorate module run` runs them. For example:
+//!
+//! ```text
+//! {"session":{"name":"a"}}
+//! {"command":{"by":"a","payload":{"json":{"add":5}},"expect":{"json":5}}}
+//! ```
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -147,8 +152,10 @@ impl From<Problem> for StepError {
     }
 }
 
+/// Result of a step or of a part of it. The default is the text for [`StepReport::outcome`].
 type StepResult<T = String> = Result<T, StepError>;
 
+/// Runs the steps of one script.
 struct Runner<'a> {
     machine: &'a mut SimMachine,
     folder: PathBuf,
@@ -158,13 +165,15 @@ struct Runner<'a> {
 
 struct ScriptSession {
     id: SessionId,
-    /// Number of the last request that was converted to JSON.
-    last_shown_request: u64,
+    /// Number of the last request from the module that [`Runner::check_new_requests`] has seen, or 0.
+    last_checked_request: u64,
 }
 
 /// The sender of a command or query.
 enum Sender {
+    /// A program, with or without a session.
     Client(Option<SessionId>),
+    /// A person who has signed in.
     User(User),
 }
 
@@ -177,6 +186,7 @@ enum Expected {
 }
 
 impl Expected {
+    /// Combines the fields `fails` and `expect` of a step.
     fn of(fails: bool, expect: Option<Expectation>) -> StepResult<Self> {
         match (fails, expect) {
             (true, Some(_)) => Err(StepError::new("a step cannot have both `fails` and `expect`")),
@@ -202,13 +212,13 @@ impl Runner<'_> {
                 };
                 // Check the fuel first, because converting the response to JSON uses fuel too.
                 self.check_fuel(step.fuel_at_most)?;
-                self.check(Some(PayloadKind::Response), result, &expected)?
+                self.check_result(Some(PayloadKind::Response), result, &expected)?
             }
             Step::Again(step) => {
                 let expected = Expected::of(step.fails, step.expect)?;
                 let session = self.session(&step.by)?;
                 let result = self.machine.command_again(session)?;
-                self.check(Some(PayloadKind::Response), result, &expected)?
+                self.check_result(Some(PayloadKind::Response), result, &expected)?
             }
             Step::Query(step) => {
                 let expected = Expected::of(step.fails, step.expect)?;
@@ -218,7 +228,7 @@ impl Runner<'_> {
                     Sender::User(user) => self.machine.query_as(&user, &payload)?,
                 };
                 self.check_fuel(step.fuel_at_most)?;
-                self.check(Some(PayloadKind::Answer), result, &expected)?
+                self.check_result(Some(PayloadKind::Answer), result, &expected)?
             }
             Step::Requests(step) => self.check_requests(&step)?,
             Step::Acknowledge(step) => {
@@ -247,9 +257,9 @@ impl Runner<'_> {
         let timeout = step.timeout_seconds.map(u64::from).map(Duration::from_secs);
         let result = self.machine.create_session(&step.capabilities, timeout)?;
         if let Ok(id) = result {
-            self.sessions.insert(step.name, ScriptSession { id, last_shown_request: 0 });
+            self.sessions.insert(step.name, ScriptSession { id, last_checked_request: 0 });
         }
-        self.check(None, result.map(|_| Vec::new()), &expected)
+        self.check_result(None, result.map(|_| Vec::new()), &expected)
     }
 
     fn end_session(&mut self, step: &step::End) -> StepResult {
@@ -267,6 +277,7 @@ impl Runner<'_> {
         check_success(self.machine.end_session(session, end)?)
     }
 
+    /// Advances time. Fails if a hook of the module fails meanwhile, such as that for a timer.
     fn advance(&mut self, step: &step::Advance) -> StepResult {
         let failed_before = self.machine.failed_hooks().len();
         let seconds = Duration::from_secs(step.seconds);
@@ -287,7 +298,7 @@ impl Runner<'_> {
             Err(failure) if step.fails && failure.trap() == Some(Trap::NoSuchExport) => {
                 Ok(failure.to_string())
             }
-            result => self.check(None, result.map(|()| Vec::new()), &expected),
+            result => self.check_result(None, result.map(|()| Vec::new()), &expected),
         }
     }
 
@@ -305,7 +316,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Returns the payload of a step. The module converts it from JSON.
+    /// Returns the bytes of a step's payload. If the script gives JSON, the module converts it.
     fn payload(&mut self, kind: PayloadKind, payload: &Payload) -> StepResult<Vec<u8>> {
         let json = match payload {
             Payload::Hex(bytes) => return Ok(bytes.0.clone()),
@@ -317,7 +328,7 @@ impl Runner<'_> {
     }
 
     /// Converts a payload to JSON, or to hexadecimal if the module has no conversion.
-    fn shown(&mut self, kind: PayloadKind, payload: &[u8]) -> StepResult<ShownPayload> {
+    fn show(&mut self, kind: PayloadKind, payload: &[u8]) -> StepResult<ShownPayload> {
         let json = match self.machine.payload_to_json(kind, payload)? {
             Ok(json) => json,
             Err(failure) if failure.trap() == Some(Trap::NoSuchExport) => {
@@ -333,8 +344,8 @@ impl Runner<'_> {
         })
     }
 
-    /// Compares a result with the expected one. `kind` is `None` for operations without a response.
-    fn check(
+    /// Returns the text of a result if the step expects it. `kind` is `None` for operations without a response.
+    fn check_result(
         &mut self,
         kind: Option<PayloadKind>,
         result: Result<Vec<u8>, Failure>,
@@ -344,14 +355,11 @@ impl Runner<'_> {
             Ok(payload) => payload,
             Err(failure) => return self.check_failure(&failure, expected),
         };
-        let (shown, got) = match kind {
-            Some(kind) => {
-                let shown = self.shown(kind, &payload)?;
-                let got = shown.to_string();
-                (shown, got)
-            }
-            None => (ShownPayload::Json(ExactJson::NULL), String::new()),
+        let shown = match kind {
+            Some(kind) => self.show(kind, &payload)?,
+            None => ShownPayload::Json(ExactJson::NULL),
         };
+        let text = if kind.is_some() { shown.to_string() } else { String::new() };
         let is_expected = match expected {
             Expected::Success => true,
             Expected::Exactly(Expectation::Hex(bytes)) => bytes.0 == payload,
@@ -359,20 +367,22 @@ impl Runner<'_> {
             Expected::Exactly(_) | Expected::AnyError => false,
         };
         if is_expected {
-            return Ok(got);
+            return Ok(text);
         }
+        // Show the result in the same form as the expectation.
         let got = match expected {
             Expected::Exactly(Expectation::Hex(_)) => format!("hex {}", HexBytes(payload)),
-            _ if got.is_empty() => "success".to_owned(),
-            _ => got,
+            _ if text.is_empty() => "success".to_owned(),
+            _ => text,
         };
         Err(StepError::unexpected(expected.to_string(), got))
     }
 
+    /// Returns the text of a failure if the step expects this failure.
     fn check_failure(&mut self, failure: &Failure, expected: &Expected) -> StepResult {
         if let Failure::Error(error) = failure {
             // The module must be able to convert its errors to JSON too.
-            self.shown(PayloadKind::Error, error.payload())?;
+            self.show(PayloadKind::Error, error.payload())?;
         }
         let is_expected = match (expected, failure) {
             (Expected::AnyError, Failure::Error(_)) => true,
@@ -402,6 +412,7 @@ impl Runner<'_> {
         }
     }
 
+    /// Checks the fuel of the last command or query.
     fn check_fuel(&self, at_most: Option<u64>) -> StepResult<()> {
         let used = self.machine.fuel().latest;
         match at_most {
@@ -412,15 +423,16 @@ impl Runner<'_> {
         }
     }
 
+    /// Compares the unacknowledged requests from the module to a session with those that the step lists.
     fn check_requests(&mut self, step: &step::Requests) -> StepResult {
         let session = self.session(&step.of)?;
         let mut got = Vec::new();
         let requests = self.machine.requests(session)?;
-        for (number, request) in requests.iter().enumerate() {
+        for (position, request) in requests.iter().enumerate() {
             // Compare bytes if the script gives bytes.
-            let shown = match step.expect.get(number) {
+            let shown = match step.expect.get(position) {
                 Some(ShownPayload::Hex(_)) => ShownPayload::Hex(HexBytes(request.payload.clone())),
-                _ => self.shown(PayloadKind::Request, &request.payload)?,
+                _ => self.show(PayloadKind::Request, &request.payload)?,
             };
             got.push(shown);
         }
@@ -440,23 +452,25 @@ impl Runner<'_> {
         let mut new = Vec::new();
         for session in self.sessions.values_mut() {
             for request in self.machine.requests(session.id)? {
-                if request.id > session.last_shown_request {
-                    session.last_shown_request = request.id;
+                if request.id > session.last_checked_request {
+                    session.last_checked_request = request.id;
                     new.push(request.payload);
                 }
             }
         }
         for payload in new {
-            self.shown(PayloadKind::Request, &payload)?;
+            self.show(PayloadKind::Request, &payload)?;
         }
         Ok(())
     }
 
+    /// Returns the sender for the fields `by` and `user` of a step. `by` is the name of a session.
     fn sender(&self, by: Option<String>, user: Option<ScriptUser>) -> StepResult<Sender> {
         match (by, user) {
             (Some(_), Some(_)) => Err(StepError::new("a user has no session, so remove `by`")),
             (None, Some(user)) => Ok(Sender::User(user.into())),
-            (by, None) => Ok(Sender::Client(by.map(|by| self.session(&by)).transpose()?)),
+            (Some(by), None) => Ok(Sender::Client(Some(self.session(&by)?))),
+            (None, None) => Ok(Sender::Client(None)),
         }
     }
 

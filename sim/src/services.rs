@@ -2,6 +2,10 @@
 //!
 //! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in
 //! `relays.rs`. This file has the API for tests, including what operators can do with a stopped pair.
+//!
+//! A *place* says which partition a cluster is, such as `bank 2 of 4`. A *pair* is a sending and a receiving partition.
+//! Its messages arrive in order, so one that cannot be handled stops the pair. If the receiver's handler returns an
+//! error, the pair goes on, and the message comes back to the sender as a *refusal*.
 
 mod clusters;
 mod relays;
@@ -25,7 +29,7 @@ use crate::sim::{Sim, expect_sound};
 
 thread_local! {
     /// The place of the partition that [`Services::add`] is starting. The test's own closure starts the
-    /// `Sim`, so the place cannot be an argument. The installation reads it here.
+    /// `Sim`, so the place cannot be an argument. `SimMachine::install` reads it here.
     pub(crate) static STARTING: Cell<Option<Place>> = const { Cell::new(None) };
 }
 
@@ -84,6 +88,7 @@ pub struct Services {
 #[derive(Debug)]
 pub struct Service<M> {
     name: String,
+    /// The number of partitions.
     count: u32,
     module: PhantomData<fn() -> M>,
 }
@@ -91,6 +96,10 @@ pub struct Service<M> {
 impl<M> Service<M> {
     fn place(&self, partition: u32) -> Place {
         Place { service: self.name.clone(), partition, count: self.count }
+    }
+
+    fn places(&self) -> impl Iterator<Item = Place> {
+        (1..=self.count).map(move |partition| self.place(partition))
     }
 }
 
@@ -109,9 +118,9 @@ pub struct StoppedPair {
     pub from: Place,
     /// The receiver. Its partition is 0 if no relay has found the service yet.
     pub to: Peer,
-    /// The number of the first waiting message.
+    /// The sequence number of the first waiting message, from 1.
     pub next: u64,
-    /// The number of waiting messages.
+    /// How many messages wait.
     pub waiting: u64,
     /// The reason, as `quorate service list` shows it.
     pub reason: String,
@@ -153,15 +162,16 @@ impl Services {
         assert!((1..=PARTITIONS_MAX).contains(&partitions), "a service has 1 to 64 partitions");
         assert!(self.clusters.count_of(name) == 0, "there is a service {name} already");
         let service = Service { name: name.to_owned(), count: partitions, module: PhantomData };
-        for place in (1..=partitions).map(|partition| service.place(partition)) {
-            // A service with one partition is a plain cluster, without a place.
-            let is_partitioned = partitions > 1;
+        // A service with one partition is a plain cluster, without a place.
+        let is_partitioned = partitions > 1;
+        for place in service.places() {
             STARTING.set(if is_partitioned { Some(place.clone()) } else { None });
             let mut sim = start();
-            STARTING.take();
+            STARTING.set(None);
             sim.machine().reseed(self.relays.random());
             self.clusters.insert(place.clone(), sim);
-            // A simulation that starts from a snapshot installs nothing, so it needs this command.
+            // A module learns its place from `STARTING` when it is installed. A simulation that starts from a snapshot
+            // installs nothing, so send the place as a command too. Repeating the same place changes nothing.
             let request = Request::command(&place, &Command::Place(place.clone()));
             if is_partitioned && let Err(failure) = self.clusters.send(&request) {
                 panic!("the module cannot become {place}. Does it have a key? {failure}");
@@ -196,7 +206,7 @@ impl Services {
         service: Service<M>,
         mut upgrade: impl FnMut(Sim<M>) -> Sim<N>,
     ) -> Service<N> {
-        for place in (1..=service.count).map(|partition| service.place(partition)) {
+        for place in service.places() {
             let sim = self.clusters.remove(&place).expect("the service belongs to this simulation");
             self.clusters.insert(place, upgrade(sim));
         }
@@ -211,12 +221,13 @@ impl Services {
         }
     }
 
-    /// Changes how often [`Services::run`] goes wrong.
+    /// Changes how often [`Services::run`] causes faults.
     pub fn set_faults(&mut self, faults: Faults) {
         self.relays.faults = faults;
     }
 
-    /// Lets two relays send this many requests, in a random order and with [`Faults`]. A batch needs three requests.
+    /// Carries some of the messages, in a random order and with [`Faults`]. Two relays compete for them, and send
+    /// `requests` commands and queries to the partitions in total. One batch of messages takes three.
     pub fn run(&mut self, requests: u32) {
         for _ in 0..requests {
             self.relays.step(&mut self.clusters);
@@ -226,10 +237,10 @@ impl Services {
     /// Carries all messages and refusals without faults, including those that they cause.
     ///
     /// # Errors
-    /// The first pair that is stopped in the end. All other pairs are empty then.
+    /// The first pair that is still stopped afterwards. Pairs that are not stopped have no waiting messages then.
     ///
     /// # Panics
-    /// If the messages do not end.
+    /// If messages keep causing new ones.
     #[track_caller]
     pub fn deliver(&mut self) -> Result<(), Box<StoppedPair>> {
         self.relays.finish(&mut self.clusters);
@@ -252,6 +263,7 @@ impl Services {
             for pair in status.pairs {
                 let PairId { from, to } = PairId::new(&from, &pair);
                 let Some(reason) = pair.stopped else { continue };
+                // `done` is the last message that no longer waits.
                 let next = pair.done.number + 1;
                 stopped.push(StoppedPair { from, to, next, waiting: pair.waiting, reason });
             }
@@ -264,7 +276,7 @@ impl Services {
     /// # Errors
     /// If the pair is no longer stopped, or is empty.
     pub fn skip_first(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
-        self.operate(pair, &Command::Skip(first_of(pair)))
+        self.send_as_operator(pair, &Command::Skip(give_up_first(pair)))
     }
 
     /// Lets the first waiting message of a pair come back as refused, as an operator does with `quorate.return`.
@@ -272,7 +284,7 @@ impl Services {
     /// # Errors
     /// As [`Services::skip_first`].
     pub fn return_first(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
-        self.operate(pair, &Command::Return(first_of(pair)))
+        self.send_as_operator(pair, &Command::Return(give_up_first(pair)))
     }
 
     /// Lets a pair continue after a restore, as an operator does with `quorate.resume`.
@@ -280,10 +292,11 @@ impl Services {
     /// # Errors
     /// If no restore has stopped the pair.
     pub fn resume(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
-        self.operate(pair, &Command::Resume(pair.to.clone()))
+        self.send_as_operator(pair, &Command::Resume(pair.to.clone()))
     }
 
-    fn operate(&mut self, pair: &StoppedPair, command: &Command) -> Result<(), Failure> {
+    /// Sends an operator's command to the sender of a pair.
+    fn send_as_operator(&mut self, pair: &StoppedPair, command: &Command) -> Result<(), Failure> {
         self.clusters.send(&Request::command(&pair.from, command)).map(drop)
     }
 
@@ -312,7 +325,8 @@ impl Services {
     }
 }
 
-fn first_of(pair: &StoppedPair) -> GiveUp {
+/// Returns the arguments with which an operator skips or returns the first waiting message of a pair.
+fn give_up_first(pair: &StoppedPair) -> GiveUp {
     GiveUp {
         service: pair.to.service.clone(),
         partition: pair.to.partition,
@@ -322,8 +336,9 @@ fn first_of(pair: &StoppedPair) -> GiveUp {
 }
 
 impl<'a, M: Module> ServiceCaller<'a, M> {
+    /// Returns the partition that the key of a call belongs to.
     #[track_caller]
-    fn partition<T: 'static>(self, call: &TypedCall<T>) -> &'a mut Sim<M> {
+    fn partition_for<T: 'static>(self, call: &TypedCall<T>) -> &'a mut Sim<M> {
         let partition = match (call.key(), self.service.count) {
             (_, 1) => 1,
             (Some(key), count) => partition_of(key, count),
@@ -338,10 +353,10 @@ impl<M: Module> Caller<M> for ServiceCaller<'_, M> {
     type Answer<T: Send + 'static> = Result<T, Failure>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
-        self.partition(&call).send_command(call)
+        self.partition_for(&call).send_command(call)
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
-        self.partition(&call).send_query(call)
+        self.partition_for(&call).send_query(call)
     }
 }

@@ -1,4 +1,7 @@
-//! Simulation with the payload types of a module.
+//! [`Sim`], the simulated cluster that a module's tests use.
+//!
+//! It wraps a [`SimMachine`], whose payloads are bytes. It encodes and decodes the payload types of the module, and
+//! turns each [`Problem`] into a panic.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -111,7 +114,8 @@ impl<M> Sim<M> {
         self.machine
     }
 
-    /// Creates a session with these capabilities (name, value).
+    /// Creates a session. `capabilities` tell the module what the client can do. Each is a name and a value, such as
+    /// `("resize", "v1")`.
     ///
     /// # Panics
     /// If the session is refused. [`Sim::try_session`] returns the error instead.
@@ -123,7 +127,7 @@ impl<M> Sim<M> {
         }
     }
 
-    /// Creates a session with these capabilities (name, value).
+    /// Creates a session as [`Sim::session`] does, but returns a refusal instead of panicking.
     ///
     /// # Errors
     /// The error of `Module::session_created`, or a refusal by the cluster.
@@ -155,7 +159,7 @@ impl<M> Sim<M> {
         expect_sound(self.machine.command_again(session))
     }
 
-    /// Sends an encoded command with any id, to test wrong clients. The first command of a session
+    /// Sends an encoded command with any id, to test misbehaving clients. The first command of a session
     /// has id 1, and each further command the next number.
     ///
     /// # Errors
@@ -181,7 +185,7 @@ impl<M> Sim<M> {
     }
 
     /// Returns the encoded unacknowledged requests of a session, oldest first. Empty if the session
-    /// does not exist.
+    /// does not exist. A *request* is a message from the module to a client.
     #[track_caller]
     pub fn requests_bytes(&self, session: SessionId) -> Vec<Request> {
         expect_sound(self.machine.requests(session))
@@ -228,9 +232,9 @@ impl<M> Sim<M> {
     /// If the session does not exist.
     #[track_caller]
     pub fn end(&mut self, session: SessionId, end: End) {
-        if let Err(Failure::NoSession | Failure::Refused(_)) =
-            expect_sound(self.machine.end_session(session, end))
-        {
+        let result = expect_sound(self.machine.end_session(session, end));
+        // Any other failure is that of the module's hook, and the session has ended anyway.
+        if let Err(Failure::NoSession | Failure::Refused(_)) = result {
             panic!("there is no session {session}");
         }
     }
@@ -339,7 +343,7 @@ impl<M> Sim<M> {
         expect_sound(self.machine.payload_to_json(kind, payload))
     }
 
-    /// Lets later upgrades lose or reinterpret the data at `place`, such as `"cards.remark"`, as
+    /// Lets later upgrades lose or reinterpret the data at the field path `place`, such as `"cards.remark"`, as
     /// `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.machine.accept_change(place);
@@ -391,6 +395,7 @@ impl<M> Sim<M> {
         }
     }
 
+    /// Upgrades to `code`. Consumes the simulation, because its type changes with the module.
     #[track_caller]
     fn activate<N>(
         mut self,
@@ -483,6 +488,7 @@ impl<M: Module> Sim<M> {
         requests.into_iter().map(decoded).collect()
     }
 
+    /// Encodes a payload. `kind` names it in a panic, for example as "command".
     #[track_caller]
     fn encoded<T>(&self, kind: &'static str, value: &T) -> Vec<u8>
     where
@@ -491,6 +497,7 @@ impl<M: Module> Sim<M> {
         match <M::Codec as Codec<T>>::__encode_call(value) {
             Ok(bytes) => {
                 if self.checks.codec {
+                    // Only for the check in `decoded`, which panics if the codec changes the bytes.
                     self.decoded::<T>(kind, &bytes);
                 }
                 bytes
@@ -499,6 +506,7 @@ impl<M: Module> Sim<M> {
         }
     }
 
+    /// Decodes a payload. With [`Checks::codec`], also checks that encoding it again gives the same bytes.
     #[track_caller]
     fn decoded<T>(&self, kind: &'static str, bytes: &[u8]) -> T
     where

@@ -1,5 +1,8 @@
 //! Lets a test act as the worker for typed jobs. It opens a worker's session, runs the test's handler
 //! for each job that arrives, and sends the same reports as a real worker.
+//!
+//! A *job* is work that the module hands to a client, such as sending a mail. A *report* is the command with which the
+//! worker tells the module the outcome.
 
 use quorate_guest::__private::{JobReports, WORK_ON};
 use quorate_guest::{JobAttempt, JobError, Payload, SessionId, TypedJobs};
@@ -17,16 +20,17 @@ impl<M> Sim<M> {
     /// The failure of `#[job_done]` or `#[job_failed]`. As in a cluster, a timer then runs the function again.
     ///
     /// # Panics
-    /// If the jobs do not end.
+    /// If finished jobs keep submitting new ones.
     #[track_caller]
     pub fn work_on<J: Payload, R: Payload>(
         &mut self,
         jobs: &TypedJobs<J, R>,
         mut handler: impl FnMut(J, JobAttempt) -> Result<R, JobError>,
     ) -> Result<usize, Failure> {
-        let (name, worker) = jobs.__names();
-        let mut capabilities = vec![(WORK_ON, name)];
-        if let Some(client) = worker {
+        let (jobs_name, worker_name) = jobs.__names();
+        let mut capabilities = vec![(WORK_ON, jobs_name)];
+        // The module may give these jobs only to the client with a certain name.
+        if let Some(client) = worker_name {
             capabilities.push(("quorate.client", client));
         }
         let session = self.try_session(&capabilities)?;
@@ -37,20 +41,24 @@ impl<M> Sim<M> {
             && let Some(request) = self.requests_bytes(session).into_iter().next()
         {
             self.acknowledge(session, request.id)?;
+            // Skip requests that are not about these jobs.
             let Some((attempt, payload)) = jobs.__attempt(&request.payload) else { continue };
             count += 1;
             assert!(count <= JOBS_MAX, "the jobs do not end");
-            let job = attempt.id;
+            let job_id = attempt.id;
             let result = payload.and_then(|payload| handler(payload, attempt));
-            reported = self.send_reports(session, jobs.__reports(job, result));
+            reported = self.send_reports(session, jobs.__reports(job_id, result));
         }
         self.close(session);
         reported?;
         Ok(count)
     }
 
-    /// Sends reports until the module accepts one, or none is left. Returns the first refusal, even if
-    /// a later report was accepted.
+    /// Tells the module how an attempt at a job has ended.
+    ///
+    /// The module may refuse the report, for example because `#[job_done]` fails. `reports` then offers a fallback,
+    /// such as a report that only stores the result for later. This repeats until the module accepts a report, or none
+    /// is left. Returns the first refusal, even if a fallback was accepted, so that the test sees the failure.
     #[track_caller]
     fn send_reports(&mut self, session: SessionId, mut reports: JobReports) -> Result<(), Failure> {
         let mut first_refusal = None;

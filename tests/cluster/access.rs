@@ -29,7 +29,7 @@ async fn start(nodes: u16) -> Cluster {
     Cluster::start_with(settings).await.unwrap()
 }
 
-/// Returns a command line that runs in the directory of the cluster, with the identity at this path.
+/// Returns the CLI with the arguments in `line`. It runs in the cluster's directory, with the identity at this path.
 fn command(cluster: &Cluster, identity: &str, line: &str) -> Command {
     let mut command = cluster.quorate_command(&line.split(' ').collect::<Vec<_>>());
     if !line.contains("--timeout") {
@@ -55,7 +55,8 @@ fn succeeded(output: Output) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Checks the exit code, and that standard error contains all `parts`.
+/// Checks the exit code, and that standard error contains all `parts`. The code is 1 for a refusal, 2 for wrong usage,
+/// and 5 for an unhealthy cluster.
 #[track_caller]
 fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -63,7 +64,8 @@ fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
     assert!(parts.iter().all(|part| errors.contains(part)), "{parts:?} in {errors}");
 }
 
-/// Returns the rows of `quorate access list`, with single spaces.
+/// Returns the rows of `quorate access list`, with single spaces. A row has the name, the role or rights, and the
+/// source: `file`, or `cluster` and the operator who added the key.
 fn rows(cluster: &Cluster, identity: &str) -> Vec<String> {
     let text = succeeded(run_as(cluster, identity, "access list"));
     text.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
@@ -91,7 +93,7 @@ async fn http_status(cluster: &Cluster, node: NodeId, authorization: &str) -> Op
     cluster.post(node, "/v1/nothing", authorization, "").await.ok().map(|(status, _)| status)
 }
 
-/// Checks whether each running node admits an identity, over HTTP and over ZeroMQ.
+/// Checks that each of these nodes admits an identity, over HTTP and over ZeroMQ, or refuses it if `expected` is false.
 async fn assert_admitted(cluster: &Cluster, nodes: &[NodeId], identity: &str, expected: bool) {
     for node in nodes {
         let status = http_status(cluster, *node, &authorization(cluster, identity)).await;
@@ -113,8 +115,8 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     let shop = client(&cluster, "shop").connect().await.unwrap();
     shop.call_bytes(kv::set("a", "1")).await.unwrap();
 
-    // It opens a socket and two HTTP streams at each node. Another client opens a stream too.
-    let key = r#"{"key":"a"}"#;
+    // That client opens a socket and two HTTP streams at each node. Another client opens a stream too.
+    let key_a = r#"{"key":"a"}"#;
     let mut sockets = Vec::new();
     let mut streams = Vec::new();
     let [of_shop, of_billing] =
@@ -122,11 +124,11 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     for node in &nodes {
         sockets.push(transport(&cluster, "shop").connect(cluster.endpoint(*node)).await.unwrap());
         for path in ["/v1/live/get", "/v1/stream/watch"] {
-            streams.push(live::open(&cluster, *node, path, &of_shop, key).await);
+            streams.push(live::open(&cluster, *node, path, &of_shop, key_a).await);
         }
     }
     assert!(streams.iter().all(|stream| stream.status == 200), "{streams:?}");
-    let mut bystander = live::open(&cluster, nodes[0], "/v1/live/get", &of_billing, key).await;
+    let mut bystander = live::open(&cluster, nodes[0], "/v1/live/get", &of_billing, key_a).await;
 
     // The revocation closes them all. Only the other client sees a value that is written afterwards.
     assert_eq!(succeeded(run(&cluster, "access revoke shop")), "revoked on nodes 1, 2 and 3\n");
@@ -151,7 +153,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     assert_admitted(&cluster, &nodes, "shop", false).await;
     let header = authorization(&cluster, "shop-2");
     assert_eq!(cluster.post(nodes[1], "/v1/call/set", &header, secret).await.unwrap().0, 403);
-    assert_eq!(cluster.post(nodes[1], "/v1/query/get", &header, key).await.unwrap().0, 200);
+    assert_eq!(cluster.post(nodes[1], "/v1/query/get", &header, key_a).await.unwrap().0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,7 +168,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     let old = client(&cluster, "keys/billing").connect().await.unwrap();
     let (session, secret) = old.session().unwrap();
 
-    // Mistakes are refused: there is no old key yet, billing is not an operator, and its directory is taken.
+    // Mistakes are refused: there is no old key yet, billing is not an operator, and the directory exists.
     assert_fails(&run(&cluster, "access revoke billing --old-key"), 1, &["only one key"]);
     assert_fails(
         &run(&cluster, "access rotate billing --ca keys --out new"),
@@ -206,7 +208,8 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificate_of_an_operator_ends_with_its_key() {
     let cluster = start(1).await;
-    // The CURVE key of another operator finds the node, so that only the certificate is judged.
+    // The CLI finds the nodes with its CURVE key, and then calls the admin API with its certificate. Give the identity
+    // the valid key of the viewer, so that only the certificate can cause a refusal.
     let assert_certificate_refused = |identity: &str| {
         let folder = cluster.folder();
         fs::copy(folder.join("keys/viewer/curve.key"), folder.join(identity).join("curve.key"))
@@ -224,7 +227,7 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     succeeded(run(&cluster, "identity renew keys"));
     assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
 
-    // An operator must use the new key to revoke the old one. That also ends the old certificate.
+    // An operator must use the new key to revoke the old one. That also revokes the old certificate.
     assert_fails(&run(&cluster, "access rotate alice --out alice-2"), 2, &["--ca"]);
     succeeded(run_as(&cluster, "keys/alice", "access rotate alice --ca keys --out alice-2"));
     let revoke = "access revoke alice --old-key";
@@ -252,6 +255,7 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
     let keys = cluster.folder().join("keys");
 
     // Generate two identities for alice with `quorate identity`, whose certificates do not name a CURVE key.
+    // Move the line of each from the file `clients` to the file `lines`.
     let mut lines = String::new();
     for folder in ["old", "new"] {
         succeeded(run(&cluster, "identity operator keys alice"));
@@ -262,7 +266,8 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
     }
     fs::write(cluster.folder().join("lines"), lines).unwrap();
 
-    // The import makes the first line her old key. With `--via`, only the certificate is checked.
+    // The import takes the first of her two lines as the old key. `--via` goes directly to the admin API, so that
+    // only the certificate is checked.
     succeeded(run(&cluster, "access import lines"));
     let list = format!("access list --via {}", cluster.admin_address(NodeId(1)));
     succeeded(run_as(&cluster, "old", &list));
@@ -299,7 +304,7 @@ async fn operators_who_race_lose_no_change_and_no_key() {
     assert_fails(loser_output, 1, &["admits twin already"]);
     assert_admitted(&cluster, &cluster.ids(), winner, true).await;
 
-    // The directory of one client is not taken for another one.
+    // The directory of one client cannot be reused for a different client.
     assert_fails(&run(&cluster, "access add e --out a"), 1, &["identity-exists"]);
     assert_admitted(&cluster, &cluster.ids(), "a", true).await;
 }

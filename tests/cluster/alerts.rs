@@ -23,7 +23,8 @@ const POISON: &str = "the-poison";
 #[test]
 fn every_rule_is_documented_and_has_a_test() {
     let tests = Path::new(RULES).with_file_name("alerts_test.yml");
-    let (rules, tested) = (fs::read_to_string(RULES).unwrap(), fs::read_to_string(tests).unwrap());
+    let rules = fs::read_to_string(RULES).unwrap();
+    let tested = fs::read_to_string(tests).unwrap();
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tested.contains(alert), "{alert} has no test");
         assert!(
@@ -48,6 +49,7 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
+    /// A *job* is a named group of targets to scrape; see [`job`].
     pub(crate) fn start(jobs: &[Value]) -> Self {
         let directory = TempDir::new().unwrap();
         let config = json!({
@@ -64,7 +66,8 @@ impl Prometheus {
         Self { _process: process, url: format!("http://{address}"), _directory: directory }
     }
 
-    /// Returns the values of a label in the result of a query.
+    /// Returns the values of a label in the result of a query, or `None` if Prometheus does not answer yet. Sleeps
+    /// first, because callers poll, and each query starts a process.
     pub(crate) async fn query(&self, query: &str, label: &str) -> Option<BTreeSet<String>> {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let mut command = Command::new("promtool");
@@ -73,22 +76,23 @@ impl Prometheus {
         samples.iter().map(|sample| Some(sample["metric"][label].as_str()?.to_owned())).collect()
     }
 
-    /// Returns the alerts of a job that have fired so far, without their prefix.
+    /// Returns the alerts of a job that have fired so far, without the prefix `Quorate`.
     async fn fired(&self, job: &str) -> Option<BTreeSet<String>> {
         let query = format!(r#"max_over_time(ALERTS{{job="{job}",alertstate="firing"}}[1h])"#);
         let names = self.query(&query, "alertname").await?;
         Some(names.iter().map(|name| name.replace("Quorate", "")).collect())
     }
 
-    /// Checks that the alerts fire after their cause, and not before.
-    async fn expect(&self, job: &str, alerts: &[&str], cause: impl AsyncFnOnce()) {
+    /// Checks that the alerts have not fired yet, runs `cause`, and waits until they fire.
+    async fn check_alerts(&self, job: &str, alerts: &[&str], cause: impl AsyncFnOnce()) {
         let before = wait_for("Prometheus answers", async || self.fired(job).await).await.unwrap();
         assert!(!alerts.iter().any(|alert| before.contains(*alert)), "too early: {before:?}");
         cause().await;
-        self.wait(job, alerts).await;
+        self.wait_for_alerts(job, alerts).await;
     }
 
-    async fn wait(&self, job: &str, alerts: &[&str]) {
+    /// Waits until all these alerts have fired.
+    async fn wait_for_alerts(&self, job: &str, alerts: &[&str]) {
         let have_fired = async || {
             let fired = self.fired(job).await?;
             alerts.iter().all(|alert| fired.contains(*alert)).then_some(())
@@ -111,6 +115,7 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
         return skipped("alerts: this process may not mount");
     };
     let raft = r#"consistency-check-interval = "2s""#.to_owned();
+    // Three nodes, a secure single node on a small disk, and a foreign cluster that Prometheus does not scrape.
     let (cluster, single, other) = tokio::join!(
         Cluster::start_with(Settings { raft, ..Settings::default() }),
         Cluster::start_with(Settings {
@@ -121,7 +126,9 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
         }),
         Cluster::start_with(tiny(1)),
     );
-    let (mut cluster, single, mut other) = (cluster.unwrap(), single.unwrap(), other.unwrap());
+    let mut cluster = cluster.unwrap();
+    let single = single.unwrap();
+    let mut other = other.unwrap();
 
     // Prometheus scrapes the secure node with the certificate of a viewer.
     let viewer = single.keys().join("viewer");
@@ -151,12 +158,13 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
     let address = cluster.raft_address(third).to_string();
     let elections = async || {
         for node in ["1", "2"].repeat(5) {
-            // A node that was not elected has caused an election, too.
+            // Ignore the exit code: even a failed handover causes an election.
             cluster.quorate(&["cluster", "lead", node]).unwrap();
         }
     };
-    prometheus.expect("quorate", &["FrequentElections"], elections).await;
+    prometheus.check_alerts("quorate", &["FrequentElections"], elections).await;
 
+    // Node 3 listens on a different port than the one that it tells the others.
     let wrong_port = async || {
         cluster.stop_node(third).await.unwrap();
         let advertise = format!("QUORATE_LISTEN__ADVERTISE_RAFT=tcp://{address}");
@@ -164,9 +172,10 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
             ["env", "QUORATE_LISTEN__RAFT=tcp://127.0.0.1:0", &advertise].map(str::to_owned);
         cluster.restart_node_under(third, &wrapper).unwrap();
     };
-    prometheus.expect("quorate", &["NodeCutOff", "VoterMissing"], wrong_port).await;
+    prometheus.check_alerts("quorate", &["NodeCutOff", "VoterMissing"], wrong_port).await;
 
-    // If only one node skips a command, its data differs.
+    // If only one node skips a command, its data differs. Node 3 crashes at the command, and prints the
+    // `quorate repair skip` with which an operator can get it past that command.
     let skip_on_one_node = async || {
         cluster.stop_node(third).await.unwrap();
         cluster.set_failpoint(third, Some(&format!("panic:{POISON}")));
@@ -186,8 +195,9 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
         );
         cluster.restart_node(third).unwrap();
     };
-    prometheus.expect("quorate", &["StateHashMismatch"], skip_on_one_node).await;
+    prometheus.check_alerts("quorate", &["StateHashMismatch"], skip_on_one_node).await;
 
+    // Node 3 stops because its data differs. The node of the foreign cluster then listens at its address.
     let take_address = async || {
         cluster.wait_until_ended(third).await.unwrap();
         other.stop_node(first).await.unwrap();
@@ -196,16 +206,19 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
         fs::write(file, config.replace(&other.raft_address(first).to_string(), &address)).unwrap();
         other.restart_node(first).unwrap();
     };
-    prometheus.expect("quorate", &["OtherCluster"], take_address).await;
+    prometheus.check_alerts("quorate", &["OtherCluster"], take_address).await;
     let (_, readiness) = cluster.get(first, "/readyz?verbose").await.unwrap();
     assert!(readiness.contains("another cluster") && readiness.ends_with("\nok\n"), "{readiness}");
 
-    prometheus.expect("quorate", &["NoLeader"], async || cluster.kill_node(second).unwrap()).await;
-    prometheus.wait("quorate", &["NodeDown"]).await;
+    prometheus
+        .check_alerts("quorate", &["NoLeader"], async || cluster.kill_node(second).unwrap())
+        .await;
+    prometheus.wait_for_alerts("quorate", &["NodeDown"]).await;
 }
 
 /// Causes the alerts about a single node: its module, its disk and its identity.
 async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk) {
+    // Fills the disk with a file, except for this many MiB.
     let leave_free = |name: &str, mebibytes: u64| {
         let file = fs::File::create(disk.path().join(name)).unwrap();
         let bytes = disk.free_bytes() - (mebibytes << 20);
@@ -214,16 +227,19 @@ async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk)
     let trap = async || {
         single.quorate(&["call", r#"{"number":1,"action":"trap"}"#, "--timeout", "60s"]).unwrap();
     };
-    prometheus.expect("quorate-single", &["ModuleTraps"], trap).await;
+    prometheus.check_alerts("quorate-single", &["ModuleTraps"], trap).await;
+    // The disk gets nearly full, the certificates nearly expire, and the file `clients` is damaged.
     let neglect = async || {
         leave_free("first", 200);
-        // Certificates are valid for 1825 days.
+        // Certificates are valid for 1825 days, so these expire in 15.
         let mut renew = Command::new("faketime");
         renew.args(["-f", "-1810d"]).arg(single.folder().join("quorate"));
         succeeds(renew.args(["identity", "renew"]).arg(single.keys()));
         fs::write(single.keys().join("node-1/clients"), "no list of clients at all").unwrap();
     };
     let alerts = ["DiskFilling", "CertificateExpires", "IdentityUnusable"];
-    prometheus.expect("quorate-single", &alerts, neglect).await;
-    prometheus.expect("quorate-single", &["DiskFull"], async || leave_free("second", 40)).await;
+    prometheus.check_alerts("quorate-single", &alerts, neglect).await;
+    prometheus
+        .check_alerts("quorate-single", &["DiskFull"], async || leave_free("second", 40))
+        .await;
 }

@@ -33,6 +33,7 @@ pub(crate) fn client(endpoints: Vec<String>) -> ClientBuilder {
         .connect_timeout(DEADLINE)
 }
 
+/// Returns a nonce for messages that a test builds by hand. Its value does not matter.
 pub(crate) fn nonce() -> Nonce {
     Nonce::new(42).unwrap()
 }
@@ -69,6 +70,7 @@ impl TestTransport {
         self.is_blocked.send_replace(false);
     }
 
+    /// Reads one counter, as in `count(|traffic| &traffic.keep_alives)`.
     pub(crate) fn count(&self, counter: impl Fn(&Traffic) -> &AtomicU64) -> u64 {
         counter(&self.traffic).load(Ordering::Relaxed)
     }

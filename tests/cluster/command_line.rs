@@ -1,4 +1,4 @@
-//! Commands of the CLI that need a cluster.
+//! Tests the commands of the CLI that need a cluster. This file has the helpers that run the CLI.
 
 mod data_commands;
 mod module_commands;
@@ -13,7 +13,7 @@ use quorate_tests::{Cluster, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Time limit of a command, long enough for a busy computer.
+/// Time limit of a command, long enough for a busy machine.
 const TIMEOUT: [&str; 2] = ["--timeout", "60s"];
 
 pub(crate) fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
@@ -32,14 +32,14 @@ pub(crate) fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// Runs a command that must succeed, and returns its output.
+/// Runs a command with `-o json`, and returns its parsed output. The command must succeed.
 #[track_caller]
 pub(crate) fn json(cluster: &Cluster, arguments: &[&str]) -> Value {
     let output = run(cluster, &[arguments, &["-o", "json"]].concat());
     serde_json::from_str(&stdout(&output)).unwrap()
 }
 
-/// Checks the exit code and the slug of a failed command. Returns its error output.
+/// Checks the exit code of a failed command, and the `slug` in `error[slug]`. Returns its error output.
 #[track_caller]
 pub(crate) fn assert_fails(output: &Output, code: i32, slug: &str) -> String {
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -48,7 +48,7 @@ pub(crate) fn assert_fails(output: &Output, code: i32, slug: &str) -> String {
     errors
 }
 
-/// Returns the examples in the help of a command.
+/// Returns the examples in the help of a command. `verb` is its name, such as `["module", "list"]`.
 pub(crate) fn examples(cluster: &Cluster, verb: &[&str]) -> Vec<String> {
     let help = stdout(&run(cluster, &[verb, &["--help"]].concat()));
     let (_, examples) = help.split_once("\nExamples:\n").unwrap();
@@ -56,7 +56,7 @@ pub(crate) fn examples(cluster: &Cluster, verb: &[&str]) -> Vec<String> {
     lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
 }
 
-/// Runs a line of shell commands, which must succeed.
+/// Runs a line of shell commands in `folder`, which must succeed. `quorate` in the line talks to `cluster`.
 #[track_caller]
 pub(crate) fn shell(cluster: &Cluster, folder: &TempDir, line: &str) {
     let path = std::env::var("PATH").unwrap_or_default();

@@ -16,8 +16,11 @@ fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// Gives the console three services: the secure cluster `orders`, a new cluster without encryption, and one whose
-/// identity is missing. Returns the new cluster.
+/// Lets the console show three services, by writing a `services.toml` for it:
+///
+/// - `orders` is the given secure cluster.
+/// - `billing` is a cluster without encryption, which this function starts and returns.
+/// - `locked` has no nodes, and its identity does not exist.
 async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
     let billing = Cluster::start(1).await.unwrap();
     let text = format!(
@@ -53,7 +56,7 @@ async fn run_in_browser(scenario: &str, module: &str) {
     };
     let (console, mut output) = Process::with_output(&mut command);
     let line = output.next().unwrap().unwrap();
-    let setting = json!({
+    let parameters = json!({
         "address": line.trim().strip_prefix("console ").unwrap(),
         "consoleProcess": console.id(),
         "http": cluster.http_address(NodeId(1)).to_string(),
@@ -63,7 +66,7 @@ async fn run_in_browser(scenario: &str, module: &str) {
     // Start the script, and carry out its requests until it ends.
     let mut command = environment.command();
     command.arg(in_repository("tests/cluster/console/browser.js"));
-    command.args([scenario, &setting.to_string()]).stdin(Stdio::piped());
+    command.args([scenario, &parameters.to_string()]).stdin(Stdio::piped());
     let (mut browser, requests) = Process::with_output(&mut command);
     let mut answers = browser.stdin.take().unwrap();
     for line in requests {

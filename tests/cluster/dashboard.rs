@@ -84,13 +84,13 @@ async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let mut backup = cluster.quorate_command(&["backup", "run", "--metrics", &address, "--to"]);
     let _backup = Process::spawn(backup.arg(archive.path()).stderr(Stdio::null()));
-    let backup =
+    let backup_job =
         json!({ "job_name": "backup-quorate-a", "static_configs": [{ "targets": [address] }] });
     let prometheus =
-        Prometheus::start(&[job("quorate-a", &cluster), job("quorate-b", &other), backup]);
+        Prometheus::start(&[job("quorate-a", &cluster), job("quorate-b", &other), backup_job]);
     let _live = open(&cluster, NodeId(1), "/v1/live/get", "", r#"{"key":"a"}"#).await;
 
-    // The variable of the dashboard is `label_values(SELECTOR, job)`.
+    // Grafana offers the values for `$cluster` in a menu, and gets them with `label_values(SELECTOR, job)`.
     let variable = dashboard()["templating"]["list"][1]["query"].as_str().unwrap().to_owned();
     let selector = variable.strip_prefix("label_values(").unwrap().strip_suffix(", job)").unwrap();
     let clusters = BTreeSet::from(["quorate-a", "quorate-b"].map(str::to_owned));

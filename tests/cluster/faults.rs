@@ -1,4 +1,4 @@
-//! Crashes and hostile modules.
+//! Tests real nodes that crash (`crash`), and modules that misbehave on purpose (`modules`).
 
 pub(crate) mod crash;
 mod modules;

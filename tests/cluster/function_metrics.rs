@@ -102,6 +102,8 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
         fs::write(directory.path().join(name), code).unwrap();
         directory.path().join(name).display().to_string()
     };
+    // Three versions of till, a small module whose functions are single letters. The first two have a schema, and
+    // differ only in the length of one answer.
     let module = write("1.wasm", public_till(100));
     let next = write("2.wasm", public_till(200));
     let without_schema = write("3.wasm", till(true));
@@ -115,7 +117,7 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
             async || Some(totals(cluster, CALLS).await).filter(|found| found.len() == count);
         wait_for("the node has the series of its module", probe).await.unwrap()
     };
-    // Three outcomes for five commands, five queries, and the rest of both kinds.
+    // Five commands, five queries, and `(other)` for both kinds, each with three outcomes.
     let before = series(36).await;
 
     // In the module till, `c` succeeds and `p` traps. Made-up names add no series.

@@ -1,4 +1,7 @@
-//! SIGTERM stops a node without harm to its clients.
+//! Tests that SIGTERM stops a node without harm to its clients.
+//!
+//! [`Load`] increments a counter on three nodes. `continues(50)` waits for 50 more responses, and `finish` checks that
+//! each command took effect exactly once.
 
 use crate::faults::crash::load::{Load, cluster};
 

@@ -1,4 +1,4 @@
-//! The CLI, systemd and scrapers learn the truth from real processes.
+//! Tests what real nodes tell the CLI, `/readyz` and systemd about their health, and how snapshots are saved.
 
 use std::fs;
 use std::io::Cursor;
@@ -27,7 +27,8 @@ pub(crate) fn succeeds(command: &mut Command) -> Vec<u8> {
     stdout
 }
 
-/// Returns the standard error of a command, which must fail with `code`.
+/// Returns the standard error of a command, which must fail with `code`: 2 for wrong usage, 3 if no node serves
+/// the request, and 5 for an unhealthy cluster.
 #[track_caller]
 fn fails(command: &mut Command, code: i32) -> String {
     let output = command.output().unwrap();
@@ -49,7 +50,7 @@ async fn lost_majority_is_reported_and_only_a_stale_snapshot_is_saved() {
         assert!(cluster.stop_node(node).await.unwrap().success());
         assert!(!cluster.log(node).contains("ERROR"), "{}", cluster.log(node));
     }
-    // The leader still believes in its majority.
+    // The leader has not yet noticed that it is alone. Still, it must not save a snapshot that no majority confirms.
     let errors = fails(cluster.quorate_command(&save).args(["--timeout", "5s"]), 3);
     assert!(errors.starts_with("error[no-leader]") && errors.contains("--stale"), "{errors}");
     assert_eq!(fs::read(&file).unwrap(), b"the last good backup");
@@ -81,8 +82,11 @@ async fn endpoints_of_different_clusters_are_refused() {
 /// Returns true for a whole snapshot. Panics if it is damaged.
 fn is_snapshot(bytes: Vec<u8>) -> bool {
     let (mut decoder, header) = SnapshotDecoder::open(SeekableSource(Cursor::new(bytes))).unwrap();
-    let keys = std::iter::from_fn(|| decoder.next_record().unwrap().map(drop)).count();
-    keys > 0 && keys as u64 == header.keys
+    let mut keys: u64 = 0;
+    while decoder.next_record().unwrap().is_some() {
+        keys += 1;
+    }
+    keys > 0 && keys == header.keys
 }
 
 #[tokio::test]
@@ -103,6 +107,7 @@ async fn snapshot_goes_through_links_and_pipes() {
     }
     assert!(is_snapshot(fs::read(path("volume/today")).unwrap()));
 
+    // Standard output works as `-` and through a link, and so does a named pipe.
     assert!(is_snapshot(save("-")) && !path("-").exists());
     symlink("/proc/self/fd/1", path("stdout")).unwrap();
     assert!(is_snapshot(save("stdout")) && path("stdout").is_symlink());
@@ -113,6 +118,7 @@ async fn snapshot_goes_through_links_and_pipes() {
     assert!(fs::metadata(path("pipe")).unwrap().file_type().is_fifo());
     assert!(is_snapshot(reader.join().unwrap()));
 
+    // A directory is refused before the node exports anything.
     fails(cluster.quorate_command(&["snapshot", "save", "--yes"]).arg(path("volume")), 2);
     let metrics = cluster.metrics(NodeId(1)).await.unwrap();
     assert_eq!(metrics.get("quorate_snapshots_exported_total"), 5);
@@ -127,6 +133,7 @@ async fn node_tells_systemd_that_it_has_started_and_survives_sighup() {
     let [socket, pid] = ["notify", "pid"].map(|name| directory.path().join(name));
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd.set_read_timeout(Some(DEADLINE)).unwrap();
+    // The wrapper records the process id, and makes sure that the node does not inherit an ignored SIGHUP.
     let script = format!(
         r#"echo $$ > '{}'; exec env --default-signal=HUP NOTIFY_SOCKET='{}' "$0" "$@""#,
         pid.display(),

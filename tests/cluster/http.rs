@@ -1,4 +1,7 @@
-//! The HTTP API of a cluster.
+//! Tests the HTTP API on real nodes: calls, tokens, idempotency keys, and streams.
+//!
+//! A *stream* is a response with server-sent events. It holds a session, and carries the module's requests to it. For
+//! example, `/v1/stream/watch` of the module kv has an event for each change of a key.
 
 use std::io::{BufReader, Lines};
 use std::net::SocketAddr;
@@ -13,13 +16,17 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+/// The arguments with which the module kv gets or watches the key `a`.
+const KEY_A: &str = r#"{"key":"a"}"#;
+
 async fn start(module: &str, secure: bool) -> Cluster {
     let module = module.to_owned();
     let settings = Settings { module, secure, http: true, ..Settings::default() };
     Cluster::start_with(settings).await.unwrap()
 }
 
-/// Sends a request until a node has the outcome, as a client does.
+/// Sends a request with the idempotency key `key` to one node after the other, until it succeeds. Returns the body of
+/// the response. `first` is the position of the first node to try, from 0.
 pub(crate) async fn call(
     cluster: &Cluster,
     first: usize,
@@ -42,13 +49,13 @@ pub(crate) async fn call(
     called.await.unwrap()
 }
 
-/// A running `curl -N`.
-struct Reader {
+/// A stream that is read with `curl -N`.
+struct CurlStream {
     _curl: Process,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Reader {
+impl CurlStream {
     fn open(cluster: &Cluster, node: NodeId, path: &str, arguments: &[&str]) -> Self {
         let mut curl = Command::new("curl");
         curl.args(["-sN", "-X", "POST", "--max-time", "60"]).args(arguments);
@@ -71,10 +78,12 @@ impl Reader {
     }
 }
 
-fn change(value: usize) -> String {
+/// Returns the event that kv sends when the key `a` gets this value.
+fn change_event(value: usize) -> String {
     format!(r#"{{"value":{{"key":"a","value":"{value}"}}}}"#)
 }
 
+/// Sets the key `a`.
 async fn set(cluster: &Cluster, node: NodeId, value: usize) {
     let body = format!(r#"{{"key":"a","value":"{value}"}}"#);
     let (status, answer) = cluster.post(node, "/v1/call/set", "", &body).await.unwrap();
@@ -87,8 +96,9 @@ async fn stream_continues_through_another_node() {
     let leader = cluster.wait_for_leader().await.unwrap();
     let follower = cluster.follower().await.unwrap();
     let arguments = ["--data", r#"{"key":"a"}"#];
-    let mut reader = Reader::open(&cluster, follower, "/v1/stream/watch?ack=client", &arguments);
-    // The watch begins before the first change only if the stream is open.
+    let mut stream =
+        CurlStream::open(&cluster, follower, "/v1/stream/watch?ack=client", &arguments);
+    // Wait until the stream is open, so that the watch begins before the first change.
     wait_for("the session exists", async || {
         (cluster.status(leader).await.ok()?.sessions == 1).then_some(())
     })
@@ -97,8 +107,8 @@ async fn stream_continues_through_another_node() {
     let mut last = String::new();
     for value in 1..=3 {
         set(&cluster, leader, value).await;
-        let (id, data) = reader.event();
-        assert_eq!(data, change(value));
+        let (id, data) = stream.event();
+        assert_eq!(data, change_event(value));
         last = id;
     }
     let body = format!(r#"{{"id":"{last}"}}"#);
@@ -106,13 +116,13 @@ async fn stream_continues_through_another_node() {
     assert_eq!((status, answer.as_str()), (204, ""));
 
     cluster.kill_node(follower).unwrap();
-    drop(reader);
+    drop(stream);
     let header = format!("Last-Event-ID: {last}");
     let arguments = [&arguments[..], &["-H", &header]].concat();
-    let mut reader = Reader::open(&cluster, leader, "/v1/stream/watch?ack=client", &arguments);
+    let mut stream = CurlStream::open(&cluster, leader, "/v1/stream/watch?ack=client", &arguments);
     for value in 4..=5 {
         set(&cluster, leader, value).await;
-        assert_eq!(reader.event().1, change(value));
+        assert_eq!(stream.event().1, change_event(value));
     }
 }
 
@@ -122,13 +132,15 @@ async fn worker_reports_in_the_session_of_its_stream() {
     let cluster = start("work-queue", false).await;
     let node = cluster.ids()[0];
     let capability = ["-H", "Quorate-Capability: resize=v1"];
-    let mut worker = Reader::open(&cluster, node, "/v1/stream", &capability);
+    let mut worker = CurlStream::open(&cluster, node, "/v1/stream", &capability);
     let job = r#"{"capability":"resize=v1","payload":"cat.png"}"#;
     let (status, submitted) = cluster.post(node, "/v1/call/submit", "", job).await.unwrap();
     assert_eq!(status, 200, "{submitted}");
     let (id, request) = worker.event();
     assert!(request.contains("cat.png"), "{request}");
-    let (session, secret) = id.rsplit_once('.').unwrap().0.split_once('.').unwrap();
+    // The id of an event is `SESSION.SECRET.NUMBER`.
+    let (session_and_secret, _number) = id.rsplit_once('.').unwrap();
+    let (session, secret) = session_and_secret.split_once('.').unwrap();
     let header = format!("Quorate-Session: {session}:{secret}\r\n");
     let report = r#"{"job":1,"result":"done"}"#;
     let (status, refused) = cluster.post(node, "/v1/call/done", "", report).await.unwrap();
@@ -153,11 +165,11 @@ async fn clients_need_the_token_of_a_key() {
         ("viewer", "/v1/call/set", 403),
         ("viewer", "/v1/query/get", 200),
     ] {
-        let body = if expected == 200 && path.ends_with("get") { r#"{"key":"a"}"# } else { body };
+        let body = if path.ends_with("get") { r#"{"key":"a"}"# } else { body };
         let (status, answer) = cluster.post(node, path, &token(name), body).await.unwrap();
         assert_eq!(status, expected, "{name} {path}: {answer}");
     }
-    // This form is valid by RFC 6750.
+    // The file `token` works too. Unlike the CURVE key, it has only characters that RFC 6750 allows in a token.
     let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
     assert!(token.trim().bytes().all(|byte| byte.is_ascii_alphanumeric()));
     let header = format!("Authorization: Bearer {}\r\n", token.trim());
@@ -165,30 +177,30 @@ async fn clients_need_the_token_of_a_key() {
         RawStream::open(cluster.http_address(node), "/v1/stream/watch", &header, KEY_A).await;
     let (status, answer) = cluster.post(node, "/v1/call/set", &header, body).await.unwrap();
     assert_eq!(status, 200, "{answer}");
-    stream.read_until(&change(1)).await;
+    stream.read_until(&change_event(1)).await;
 }
 
-/// Idempotency keys belong to a client, so its name must arrive in memory as it does over the network.
+/// The leader's HTTP API reaches its own gateway in memory, while a follower's uses a socket. Idempotency keys belong
+/// to a client, so both ways must pass on the client's name.
 #[tokio::test]
 async fn leader_reaches_itself_in_memory_and_acts_for_the_same_client() {
     let mut cluster = start("counter", true).await;
-    let (leader, follower) =
-        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
     let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
     let headers = format!("Authorization: Bearer {}\r\nIdempotency-Key: k\r\n", token.trim());
     let connections = async || {
         cluster.metrics(leader).await.unwrap().get("quorate_client_connections_accepted_total")
     };
     let before = connections().await;
+    // The second call repeats the first, so the counter stays at 5.
     for (node, new_connections) in [(leader, 0), (follower, 1)] {
         assert_eq!(post(&cluster, node, "/v1/call/add", &headers, "5").await, (200, json!(5)));
         assert_eq!(connections().await - before, new_connections);
     }
 }
 
-const KEY_A: &str = r#"{"key":"a"}"#;
-
-/// A stream without a process of its own.
+/// A stream that is read directly from a socket, without curl.
 struct RawStream {
     socket: TcpStream,
     received: String,
@@ -205,6 +217,7 @@ impl RawStream {
         Self { socket, received: String::new() }
     }
 
+    /// Sends the request, repeats it while the status is 503, and checks that the stream has opened.
     async fn open(address: SocketAddr, path: &str, headers: &str, body: &str) -> Self {
         let open = async || {
             let mut stream = Self::send(address, path, headers, body).await;
@@ -228,16 +241,19 @@ impl RawStream {
         tokio::time::timeout(quorate_tests::DEADLINE, read).await.expect(text);
     }
 
+    /// Reads until the node ends the response, which is with an empty chunk.
     async fn read_to_the_last_chunk(&mut self) {
         self.read_until("\n0\r\n\r\n").await;
     }
 
+    /// Returns the header line with which other requests can use the session of this stream.
     fn session_header(&self) -> String {
         let line = self.received.lines().find(|line| line.starts_with("quorate-session"));
         format!("{}\r\n", line.unwrap())
     }
 }
 
+/// Sends one POST request. Returns the status, and the JSON of the response, or null if it has none.
 async fn post(
     cluster: &Cluster,
     node: NodeId,
@@ -269,12 +285,14 @@ async fn each_spelling_of_a_request_has_the_same_effect() {
     for key in ["Idempotency-Key: k\r\n", "Idempotency-Key: \"k\"\r\n"] {
         assert_eq!(post("/v1/call/add", key, "5").await, (200, json!(5)));
     }
+    // The idempotency key cannot be reused for another command. `applied` says if a command may have taken effect.
     let (status, problem) = post("/v1/call/add", "Idempotency-Key: k\r\n", "6").await;
     assert_eq!((status, &problem["applied"]), (422, &json!("no")), "{problem}");
     let (status, problem) = post("/v1/call/subtract", "Idempotency-Key: k\r\n", "5").await;
     assert_eq!((status, &problem["applied"]), (404, &json!("unknown")), "{problem}");
     assert_eq!(post("/v1/stream/add", "Idempotency-Key: s\r\n", "100").await.0, 400);
     assert_eq!(post("/v1/query", "", "{}").await, (200, json!(5)));
+    // A command without arguments takes any empty body.
     for body in ["", "{}", "{ }"] {
         assert_eq!(post("/v1/call/reset", "", body).await, (200, json!(0)), "{body}");
     }
@@ -286,14 +304,16 @@ async fn each_spelling_of_a_request_has_the_same_effect() {
 async fn streams_have_a_limit_of_their_own() {
     let (cluster, node) = single_node("kv", Some(2)).await;
     let address = cluster.http_address(node);
+    // The limit is two streams. The first counts although its client has closed the sending side.
     let mut half_closed = RawStream::send(address, "/v1/stream/watch", "", KEY_A).await;
     half_closed.socket.shutdown().await.unwrap();
+    // This header shows that the stream has opened.
     half_closed.read_until("x-accel-buffering: no").await;
     let other = RawStream::open(address, "/v1/stream", "", "").await;
     let (status, problem) = post(&cluster, node, "/v1/stream", "", "").await;
     assert_eq!((status, &problem["type"]), (503, &json!("urn:quorate:too-many-streams")));
     set(&cluster, node, 1).await;
-    half_closed.read_until(&change(1)).await;
+    half_closed.read_until(&change_event(1)).await;
     for (series, value) in [
         ("quorate_http_streams", 2),
         (r#"quorate_http_requests_refused_total{reason="too-many-streams"}"#, 1),
@@ -310,8 +330,8 @@ async fn streams_have_a_limit_of_their_own() {
 #[tokio::test]
 async fn any_node_closes_a_session_with_all_its_subscriptions() {
     let mut cluster = start("kv", false).await;
-    let (leader, follower) =
-        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
     let mut stream = RawStream::open(cluster.http_address(follower), "/v1/stream", "", "").await;
     let session = stream.session_header();
     for key in [KEY_A, r#"{"key":"b"}"#] {
@@ -320,8 +340,9 @@ async fn any_node_closes_a_session_with_all_its_subscriptions() {
     post(&cluster, leader, "/v1/call/set", "", r#"{"key":"b","value":"2"}"#).await;
     set(&cluster, leader, 1).await;
     stream.read_until(r#""key":"b","value":"2""#).await;
-    stream.read_until(&change(1)).await;
+    stream.read_until(&change_event(1)).await;
 
+    // The header ends with `SESSION:SECRET`. Closing needs the right secret, and can be repeated.
     let (id, _) = session.rsplit_once(':').unwrap();
     let wrong_secret = format!("{id}:{}\r\n", "1".repeat(64));
     post(&cluster, leader, "/v1/close", &wrong_secret, "").await;
@@ -334,14 +355,15 @@ async fn any_node_closes_a_session_with_all_its_subscriptions() {
     assert_eq!(post(&cluster, follower, "/v1/stream", &session, "").await.0, 404);
 }
 
-/// Adds 1 until `stop`, at one node after the other. Returns how often, and the idempotency keys of
-/// commands whose outcome is unknown.
+/// Adds 1 until `stop`, at one node after the other, from the position `first` on. Returns the number of successes, and
+/// the idempotency keys that the nodes have generated for commands whose outcome is unknown.
 async fn add_until(
     addresses: Vec<SocketAddr>,
     first: usize,
     stop: watch::Receiver<bool>,
 ) -> (usize, Vec<String>) {
-    let (mut added, mut unknown) = (0, Vec::new());
+    let mut added = 0;
+    let mut unknown = Vec::new();
     for address in addresses.iter().cycle().skip(first).take_while(|_| !*stop.borrow()) {
         let Ok(mut socket) = TcpStream::connect(address).await else { continue };
         let request = "POST /v1/call/add HTTP/1.0\r\nContent-Length: 1\r\n\r\n1";
@@ -382,6 +404,8 @@ async fn rolling_restart_answers_every_accepted_command() {
         cluster.wait_until_ready(node).await.unwrap();
     }
     stop.send_replace(true);
+
+    // Repeat each command whose outcome is unknown. Afterwards, it has taken effect exactly once.
     let mut added = 0;
     for (answered, unknown) in join_all(writers).await.into_iter().map(Result::unwrap) {
         added += answered + unknown.len();
@@ -397,8 +421,8 @@ async fn rolling_restart_answers_every_accepted_command() {
 #[ignore = "soak"]
 async fn node_that_missed_a_deployment_uses_the_new_module() {
     let mut cluster = start("kv", false).await;
-    let (leader, follower) =
-        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
     cluster.stop_node(follower).await.unwrap();
     let counter = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter.wasm");
     let deployed = cluster
@@ -424,7 +448,7 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
         };
         wait_for("the node answers", answer).await.unwrap()
     };
-    // The old module refuses the first two, and takes the third.
+    // The old module would refuse the first two and accept the third. The new one does the opposite.
     let (query, command, old) = tokio::join!(
         answer("/v1/query", ""),
         answer("/v1/call/add", "0"),
@@ -449,9 +473,12 @@ async fn follower_serves_ten_thousand_streams_beside_calls() {
     let streams_max = Some(STREAMS);
     let settings = Settings { http: true, streams_max, election_timeout, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
-    let (leader, follower) =
-        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
-    let (address, before) = (cluster.http_address(follower), cluster.usage(follower).unwrap());
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let address = cluster.http_address(follower);
+    let before = cluster.usage(follower).unwrap();
+
+    // Each key gets 100 streams. The follower refuses one more, and needs few connections to the leader for them all.
     let mut streams = Vec::new();
     while streams.len() < STREAMS {
         let body = format!(r#"{{"key":"{}"}}"#, streams.len() / 100);
@@ -462,6 +489,8 @@ async fn follower_serves_ten_thousand_streams_beside_calls() {
     assert_eq!(status, 503, "{problem}");
     let connections = cluster.metrics(leader).await.unwrap().get("quorate_client_connections");
     assert!(connections < 500, "the leader has {connections} connections");
+
+    // Each stream sees a change of its key, before and after the leader is killed.
     for value in ["first", "second"] {
         for key in 0..STREAMS / 100 {
             let body = format!(r#"{{"key":"{key}","value":"{value}"}}"#);

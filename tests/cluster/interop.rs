@@ -1,4 +1,7 @@
-//! Clients in Python, JavaScript and TypeScript.
+//! Tests clients in Python, JavaScript and TypeScript.
+//!
+//! The tests in this file run scripts from `interop/` that use libzmq, the reference implementation of ZeroMQ, against
+//! Quorate's own implementation. `clients` and `generated` test the HTTP clients that `quorate generate` writes.
 
 mod clients;
 mod cluster;
@@ -11,7 +14,7 @@ use std::path::Path;
 use environment::Environment;
 use quorate_tests::{Cluster, Settings, succeed, wait_until};
 
-/// Runs a script with a new node, and checks the metrics of the node.
+/// Runs the script `driver` with a new node, and checks the metrics of the node.
 async fn drive(environment: Environment, driver: &str) {
     let settings = Settings { nodes: 1, accept_version_1: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();

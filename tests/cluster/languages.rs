@@ -11,7 +11,8 @@ use crate::interop::environment::Environment;
 
 const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules");
 
-/// Runs the script of the counter in Rust. Returns the result of each step, without the reason of a failure.
+/// Runs `module` with the test script of the Rust counter. Returns the result of each step, without the reason of a
+/// failure.
 fn results(module: &Path) -> Vec<String> {
     let script = Path::new(MODULES).join("built-in/counter/behaviour.jsonl");
     let run = ["module", "run", "-o", "json", "--script"];

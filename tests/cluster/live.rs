@@ -1,4 +1,8 @@
-//! Live queries on real processes, whose threads run at the same time.
+//! Tests live queries on real processes, whose threads run at the same time. A *live query* gets a new answer, as a
+//! server-sent event, whenever its data changes.
+//!
+//! The module is till, which keeps a number for each letter. The command `c` adds 1 to `c`, and `t` moves 1 from `a`
+//! to `b`. A query returns the number of its letter, but the query `s` never ends.
 
 use std::fs;
 
@@ -18,6 +22,7 @@ pub(crate) async fn start(settings: Settings) -> (Cluster, TempDir) {
     (Cluster::start_with(Settings { module, http: true, ..settings }).await.unwrap(), directory)
 }
 
+/// Sends a POST request whose response is a stream of events. `headers` are whole lines, each with its `\r\n`.
 pub(crate) async fn open(
     cluster: &Cluster,
     node: NodeId,
@@ -35,13 +40,15 @@ async fn sum_of_two_accounts_is_the_same_after_each_event() {
     const TRANSFERS: i64 = 30;
     let (cluster, _module) = start(Settings::default()).await;
     let cluster = &cluster;
-    // A query that other commands change must not bring the accounts to a newer entry by halves.
+    // One stream has three queries. An event must never update `a` without `b`, even if a change of `c` has caused it.
     let read = async |node| {
         let mut events = open(cluster, node, "/v1/live", "", r#"{"a":"a","b":"b","c":"c"}"#).await;
-        let (mut accounts, mut index) = ([0, 0], 0);
+        let mut accounts = [0, 0];
+        let mut index = 0;
         while accounts[1] < WRITERS * TRANSFERS {
             let event = events.next().await.unwrap();
             assert!(event.kind.is_empty() && event.index > index, "{event:?} after {index}");
+            // An event has only the answers that have changed.
             for (account, name) in accounts.iter_mut().zip(["a", "b"]) {
                 *account = event.data[name]["answer"].as_i64().unwrap_or(*account);
             }

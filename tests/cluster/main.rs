@@ -1,4 +1,6 @@
 //! Clusters of real processes. Also tests of the documents and the fuzz corpora.
+//!
+//! `alerts` needs failpoints, which exist only in debug builds, and `dashboard` uses its helpers.
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 

@@ -1,4 +1,4 @@
-//! A hundred clients at once.
+//! Tests the Rust client with real nodes: a hundred sessions at once, and the keep-alives of the blocking client.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ const CLIENTS: u64 = 100;
 #[ignore = "soak"]
 async fn concurrent_session_handling() {
     let mut cluster = Cluster::start_module("counter").await.unwrap();
-    // Without the connections between nodes.
+    // Counts the connections of clients, at all nodes.
     let connections = |cluster: &Cluster| -> usize {
         let ids = cluster.ids().into_iter();
         ids.map(|id| cluster.connections(id).unwrap().len()).sum()
@@ -53,7 +53,8 @@ fn blocking_client_keeps_its_session_alive() {
     let builder = client(cluster.endpoints()).session_timeout(TIMEOUT);
     let client = quorate_client::blocking::Client::connect(builder).unwrap();
     client.call_bytes(quorate_tests::kv::watch("a")).unwrap();
-    // Wait until a later session with a longer timeout has expired. Nothing runs the tasks of its client.
+    // Wait until a later session with a longer timeout has expired. That session sends no keep-alives,
+    // because nothing drives the runtime `idle` after it has connected.
     let idle = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let silent = crate::clients::client(cluster.endpoints()).session_timeout(3 * TIMEOUT);
     let _silent = idle.block_on(silent.connect()).unwrap();

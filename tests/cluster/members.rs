@@ -1,4 +1,7 @@
-//! The members of a cluster change while a client writes.
+//! Adds, removes, moves and replaces the nodes of a cluster while a client writes. None of its commands may fail.
+//!
+//! Each node runs on a simulated server of its own (`network.rs`). `Network::create(5, 1)` creates five servers, and
+//! starts a node on the first one.
 
 use std::thread;
 
@@ -33,10 +36,12 @@ fn cluster_grows_shrinks_and_moves_while_a_client_writes() {
             network.quorate("cluster remove 4");
             network.wait_for_voters(&["1", "2", "3"]);
         });
+        // The removed nodes exit by themselves.
         for removed in [4, 5] {
             network.run(removed, "while pgrep quorate; do sleep 0.1; done");
         }
         network.measure("move all nodes at once", || {
+            // Server N gets the address of N + 10, in its network interface and in its configuration.
             let peers: String = (1..=3)
                 .map(|server| format!("{server} = \"tcp://{}:7401\"\n", address(server + 10)))
                 .collect();

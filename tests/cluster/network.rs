@@ -1,4 +1,7 @@
-//! An encrypted cluster whose nodes run on servers of their own, and a client that writes.
+//! The setup for `members.rs` and `security.rs`: a secure cluster whose nodes run on servers of their own, and a client
+//! that writes.
+//!
+//! The servers are Linux namespaces with the addresses 10.0.0.1, 10.0.0.2 and so on, so the tests need root.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,17 +22,19 @@ pub(super) const START: &str =
 /// Stops the node of a server.
 pub(super) const STOP: &str = "pkill -TERM quorate; while pgrep quorate; do sleep 0.1; done";
 
-/// Servers with the program, the computer of their operator, and a client that writes.
+/// The servers, the machine of their operator, and a client that writes.
 pub(super) struct Network {
     pub(super) servers: Servers,
-    /// Working folder of the operator, with the keys of the cluster `orders`.
+    /// Working directory of the operator, with the keys of the cluster `orders`.
     pub(super) folder: TempDir,
+    /// The binary `quorate`.
     program: PathBuf,
     pub(super) writer: Writer,
 }
 
 impl Network {
-    /// Starts the first nodes. Returns `None` if this computer cannot run the test.
+    /// Creates `servers` servers, and starts a node on the first `nodes` of them. Returns `None` if this machine cannot
+    /// run the test.
     pub(super) fn create(servers: usize, nodes: usize) -> Option<Self> {
         let servers = match Servers::create(servers) {
             Ok(servers) => servers,
@@ -50,11 +55,12 @@ impl Network {
         Some(network)
     }
 
+    /// Runs a shell script on a server, counted from 1. Returns its output.
     pub(super) fn run(&self, server: usize, script: &str) -> String {
         succeed(&mut self.servers.bash(server, script))
     }
 
-    /// Copies the program and a folder with keys and configuration to a server, and starts a node.
+    /// Copies the program and a directory with keys and configuration to a server, and starts a node.
     pub(super) fn start(&self, server: usize, folder: &str) {
         let program = File::open(&self.program).unwrap();
         let mut copying =
@@ -68,7 +74,7 @@ impl Network {
         self.run(server, START);
     }
 
-    /// Runs `quorate` on the computer of the operator until it succeeds, and returns its output.
+    /// Runs `quorate` on the operator's machine until it succeeds, and returns its output.
     pub(super) fn quorate(&self, arguments: &str) -> Value {
         let mut command = self.servers.bash_outside(&format!(
             "for _ in {{1..600}}; do\n\
@@ -84,7 +90,7 @@ impl Network {
         serde_json::from_str(&succeed(&mut command)).unwrap()
     }
 
-    /// Adds a node.
+    /// Adds a node on this server. `options` are passed to `quorate cluster token`, which invites it.
     pub(super) fn join(&self, server: usize, options: &str) {
         let address = address(server);
         self.quorate(&format!("cluster token --ca orders --address {address} {options}"));
@@ -99,6 +105,7 @@ impl Network {
             let members = status["members"].as_array().unwrap();
             let voters = members.iter().filter(|member| member["voter"] == true);
             let voters: Vec<_> = voters.filter_map(|member| member["id"].as_str()).collect();
+            // A member has a note while a change of it is under way.
             if voters == expected && members.iter().all(|member| member["note"].is_null()) {
                 return;
             }
@@ -114,6 +121,7 @@ impl Network {
 
     /// Prints the duration of an operation, and the longest time without an acknowledged command.
     pub(super) fn measure<T>(&self, name: &str, operation: impl FnOnce() -> T) -> T {
+        // Discard the pauses so far.
         self.writer.next_pause();
         let began = Instant::now();
         let result = operation();
@@ -127,13 +135,14 @@ impl Network {
 /// A client that writes numbers.
 #[derive(Default)]
 pub(super) struct Writer {
-    /// Longest time that a command took. `None` before the first one is acknowledged.
+    /// Longest time that a command took since [`Writer::next_pause`]. `None` until a command is acknowledged.
     longest: Arc<Mutex<Option<Duration>>>,
 }
 
 impl Writer {
-    /// Returns the longest time that a command took since the last call. Waits for the one that is
-    /// under way.
+    /// Returns the longest time that a command took since the last call of this method.
+    ///
+    /// The command that is in flight may turn out to be the slowest, so this first waits for the next acknowledgement.
     pub(super) fn next_pause(&self) -> Duration {
         let before = self.longest.lock().unwrap().take().unwrap_or_default();
         loop {
@@ -183,7 +192,7 @@ pub(super) fn write_until(
         let began = Instant::now();
         client.call_bytes(kv::set("number", &written)).unwrap();
         let mut longest = longest.lock().unwrap();
-        *longest = Some(began.elapsed()).max(*longest);
+        *longest = Some(began.elapsed().max(longest.unwrap_or_default()));
     }
     let read = client.query_bytes(kv::get("number")).unwrap();
     assert_eq!(read.answer, kv::value(Some(&written)));
@@ -193,7 +202,7 @@ pub(super) fn address(server: usize) -> String {
     format!("10.0.0.{server}")
 }
 
-/// Returns the client endpoints of all servers, before and after they move.
+/// Returns the client endpoints of all servers, including the addresses 11 to 13, to which a test moves them.
 fn endpoints() -> Vec<String> {
     (1..=5).chain(11..=13).map(|server| format!("tcp://{}:7400", address(server))).collect()
 }

@@ -35,7 +35,8 @@ struct Site {
     folder: TempDir,
 }
 
-/// Repeats `quorate cluster status` until it shows no problem, or ends the script.
+/// A shell function that wraps the CLI. `quorate cluster status` fails while the cluster recovers from a change, so it
+/// is repeated, and ends the script after 90 attempts. All other commands run once.
 const REPEAT_STATUS: &str = r#"
 quorate() {
     for _ in {1..90}; do
@@ -63,14 +64,15 @@ impl Site {
             }
         };
 
-        // Build the packages.
         let program = quorate_binary(Profile::current()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
+
+        // Build the packages. The script prints the path of each.
         for version in VERSIONS {
             let built = Command::new(sources.join("../packaging/debian/build"))
                 .args([program.as_path(), version.as_ref(), folder.path()])
-                // Compressing a program for tests takes a minute.
+                // Compressing a debug build takes a minute.
                 .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
                 .stderr(Stdio::inherit())
                 .output()
@@ -136,8 +138,8 @@ fn debian_package_keeps_configuration_and_data() {
 /// Returns a script with the shell commands of one section of a page in docs/. A code block with `file=NAME`
 /// becomes a command that writes this file.
 ///
-/// Each section runs in a shell of its own. So the script starts with `exports`, and the section's variables and
-/// one-line functions are appended to `exports` for later sections.
+/// A reader would type all sections into one shell, but here each gets a new one. `exports` carries the exported
+/// variables and one-line functions over: the script starts with it, and this section's definitions are added to it.
 fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let page = fs::read_to_string(page).unwrap();
@@ -145,6 +147,7 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let section = section.split("\n## ").next().unwrap();
     // Every second part between fences is a code block.
     let blocks = section.split("\n```").skip(1).step_by(2).filter_map(|block| {
+        // The first line is what follows the opening fence, such as `sh` or `toml file=quorate.toml`.
         let (kind, text) = block.split_once('\n')?;
         match kind.split_once(" file=") {
             Some((_, file)) => Some(format!("cat > {file} <<'END'\n{text}\nEND")),
@@ -182,9 +185,10 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         run_section("run/backup.md", "Save a single snapshot");
         run_section("run/upgrade.md", "Upgrade the nodes");
 
-        // Cut off server 3, and replace its node. The address of a running node gets no token.
+        // Cut off server 3, and replace its node.
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("run/nodes.md", "Replace a node");
+        // The CLI refuses a join token for the address of a running node.
         site.operate(
             "(quorate cluster token --ca prod --address 10.0.0.1 --identity prod/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
@@ -200,6 +204,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         ] {
             run_section("run/security.md", title);
         }
+        // This stops the client.
         drop(running);
         writer.join().unwrap();
     });
@@ -227,6 +232,7 @@ fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_migration
         .map(|title| commands("run/production.md", title, &mut String::new()) + "\n")
         .collect();
     let steps = steps
+        // There is no real login provider, so the nodes read its keys from a file.
         .replace("[users]\n", "[users]\nkeys = \"/jwks.json\"\n")
         // A debug build compiles slowly.
         .replace("module deploy ", "module deploy --wait 4m --timeout 10m ");

@@ -1,4 +1,4 @@
-//! Holds the current code against released commits. Those commits wrote the golden data in `releases/` and
+//! Tests that the current code is compatible with earlier releases. They wrote the golden data in `releases/` and
 //! `tests/releases/`, which never changes.
 
 mod data;

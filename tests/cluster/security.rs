@@ -1,4 +1,7 @@
-//! Clusters whose nodes, operators and clients have keys.
+//! Tests who may connect to a secure cluster, and what each may do there.
+//!
+//! Each cluster has three identities in its directory `keys/`: the operator `admin`, the operator `viewer`, who may
+//! only look, and the client `billing`. An identity has a CURVE key for ZeroMQ, and an operator also has a certificate.
 
 use std::thread;
 use std::time::Duration;
@@ -21,6 +24,7 @@ fn client(cluster: &Cluster, name: &str) -> ClientBuilder {
     Client::builder(cluster.endpoints()).transport(transport)
 }
 
+/// Checks that a client cannot connect. It keeps trying, so a refusal shows as a timeout. `why` describes the client.
 async fn assert_refused(client: ClientBuilder, why: &str) {
     // Longer than one attempt at each node takes.
     let connected = client.connect_timeout(Duration::from_secs(2)).connect().await;
@@ -87,7 +91,7 @@ async fn viewer_changes_nothing_and_sees_no_stored_data() {
     }
 }
 
-/// Nodes read the list of clients every ten seconds.
+/// Nodes read their file `clients` every ten seconds.
 #[tokio::test]
 #[ignore = "soak"]
 async fn removed_client_is_disconnected() {
@@ -106,7 +110,7 @@ async fn removed_client_is_disconnected() {
     assert_refused(client(&cluster, "billing"), "a removed client").await;
 }
 
-/// Sends the request of a web page to every port of the first server, and prints the answers.
+/// Sends the request of a web page to the three ports of the first simulated server, and prints the answers.
 const POST_TO_EVERY_PORT: &str = r"
 # The node may close the connection after the first line.
 trap '' PIPE
@@ -117,7 +121,7 @@ for port in 7400 7401 7402; do
 done
 ";
 
-/// Opens ten thousand connections to the first server, and keeps those that are not closed.
+/// Opens ten thousand connections to these ports, and holds them in the background for a minute without sending.
 const CONNECT_AND_WAIT: &str = r"
 setsid bash -c '
     ulimit -n 12000
@@ -133,16 +137,18 @@ until [ -e connected ]; do sleep 0.1; done
 #[test]
 #[ignore = "soak"]
 fn strangers_disturb_nobody() {
+    // Four simulated servers: three for the nodes, and one for the stranger.
     let Some(network) = Network::create(4, 3) else { return };
     thread::scope(|scope| {
-        let (running, writing) = network.writer.start(scope, &network);
-        // Wait until it writes.
+        // A client writes until `keep_writing` is dropped. None of its commands may fail.
+        let (keep_writing, writer) = network.writer.start(scope, &network);
+        // This returns when the first command is answered.
         network.writer.next_pause();
         network.quorate("cluster lead 1");
         let term = || network.quorate("cluster status")["nodes"][0]["term"].clone();
         let before = term();
 
-        // A node with the name and the id of a member, but with the keys of somebody else.
+        // The stranger starts a node with the cluster's name and the id 3, but with keys of its own.
         std::fs::create_dir(network.folder.path().join("foreign")).unwrap();
         let addresses = "--node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.4";
         network.quorate(&format!("identity new foreign/orders {addresses}"));
@@ -152,6 +158,7 @@ fn strangers_disturb_nobody() {
         assert!(!answers.contains("200 OK"), "{answers}");
         network.run(4, CONNECT_AND_WAIT);
 
+        // A new client can still connect. It needs its own thread, which moves into the network of the servers.
         scope.spawn(|| network.client().call_bytes(kv::set("a", "1")).unwrap()).join().unwrap();
         assert_eq!(term(), before, "there was an election");
         let log = network.run(1, "cat log");
@@ -162,8 +169,8 @@ fn strangers_disturb_nobody() {
         ] {
             assert!(log.contains(refused), "{refused} is missing in {log}");
         }
-        drop(running);
-        writing.join().unwrap();
+        drop(keep_writing);
+        writer.join().unwrap();
     });
 }
 
@@ -183,7 +190,8 @@ async fn wrong_keys_are_named_before_anything_changes() {
         std::fs::copy(cluster.folder().join(from), cluster.folder().join(to)).unwrap();
     };
     assert!(run("keys/admin", "identity new other --node a").status.success());
-    // The viewer gets a certificate of another cluster, and `other/admin` a CURVE key that is not listed.
+    // Set up three mistakes. The viewer gets a certificate of another cluster. `other/admin` gets this cluster's public
+    // key, so it reaches the node with a CURVE key that is not listed. And the directory for the next node exists.
     copy("other/admin/tls.crt", "keys/viewer/tls.crt");
     copy("other/admin/tls.key", "keys/viewer/tls.key");
     copy("keys/cluster.pub", "other/admin/cluster.pub");
@@ -209,13 +217,15 @@ async fn wrong_keys_are_named_before_anything_changes() {
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["members"].as_array().unwrap().len(), 1, "no invitation is left: {status}");
 
+    // The HTTP API names the cause too: a viewer may not open a stream as a worker.
     let key = std::fs::read_to_string(cluster.keys().join("viewer/curve.key")).unwrap();
     let headers = format!("Authorization: Bearer {}\r\nQuorate-Capability: a=b\r\n", key.trim());
     let (code, body) = cluster.post(cluster.ids()[0], "/v1/stream", &headers, "").await.unwrap();
     assert!(code == 403 && body.contains("viewer may not send commands"), "{code} {body}");
 }
 
-/// libzmq connects again after 100 ms, and gives up for good if its key is refused then.
+/// A node disconnects a client whose rights have changed. It must accept the key again at once, because libzmq
+/// reconnects after 100 ms, and gives up for good if its key is refused then.
 #[tokio::test]
 #[ignore = "soak"]
 async fn client_with_changed_rights_can_connect_again_at_once() {
@@ -228,6 +238,7 @@ async fn client_with_changed_rights_can_connect_again_at_once() {
     let list = cluster.keys().join("node-1/clients");
     let clients = std::fs::read_to_string(&list).unwrap();
     std::fs::write(list, clients.replace("command,query", "query")).unwrap();
+    // `None` means that the node has closed the connection.
     let closed = tokio::time::timeout(Duration::from_secs(60), connection.incoming.recv()).await;
     assert_eq!(closed, Ok(None));
     transport.connect(endpoint).await.unwrap();

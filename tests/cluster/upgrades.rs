@@ -1,4 +1,4 @@
-//! Data directories of earlier versions.
+//! Tests that a node opens the data directories of earlier versions, which are archived in `upgrades/`.
 //!
 //! A change of a format on disk needs a new archive in `upgrades/`, made by the version before the
 //! change. To make one, start a node with the module kv, the cluster name `test` and the id 1:

@@ -1,7 +1,10 @@
 //! Tests users, who sign in with the token of a login provider, on secure clusters of real processes.
 //!
 //! `provider.rs` plays the provider. Most tests run the module till (`tests/src/till.rs`), whose functions are
-//! single letters: `c` counts, `w` returns the user, `f` refuses, and `p` traps.
+//! single letters: `w` returns the user, `f` refuses, and `p` traps. Most others, such as `c`, `d` and `e`, are
+//! counters: the command adds 1, and the query reads it.
+//!
+//! A *client* is a program with a key of the cluster, such as `billing`. Users may do much less than clients.
 
 use std::cell::Cell;
 use std::fs;
@@ -60,7 +63,7 @@ fn any_file_has(path: &Path, text: &str) -> bool {
     if path.is_dir() {
         return fs::read_dir(path).unwrap().any(|file| any_file_has(&file.unwrap().path(), text));
     }
-    // The reserve for a full disk is large, and has only zeros.
+    // Skip files of 32 MiB or more. Only the space that a node reserves for a full disk is that large, and it is zeros.
     let is_small = fs::metadata(path).unwrap().len() < 32 << 20;
     is_small && String::from_utf8_lossy(&fs::read(path).unwrap()).contains(text)
 }
@@ -72,13 +75,13 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
     // Has the id of `key`, but the provider does not publish it.
     let stranger = Key::ed25519("ed");
     let provider = Provider::start(&[&key, &other]).await;
-    // A node starts with an origin that never matches.
+    // The origin `*` never matches. The node starts anyway, and logs a warning.
     let tables = provider.table() + "[http]\norigins = ['https://shop.example', '*']";
     let (cluster, _module) = start(settings(1, tables)).await;
     assert!(cluster.log(NODE).contains("no browser sends"));
     let claims = provider.claims("ann");
     // Returns a token in which one claim is changed, or removed if `value` is null.
-    let with = |name: &str, value: Value| {
+    let with_claim = |name: &str, value: Value| {
         let mut claims = claims.clone();
         claims[name] = value;
         claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
@@ -89,11 +92,12 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
     for (token, claims) in [
         (other.token(&claims), json!({})),
         (token(&json!({"alg": "EdDSA"}), &claims, &key.sign), json!({})),
-        (with("role", json!(["staff"])), json!({"role": ["staff"]})),
-        (with("email", json!("ann@shop.example")), json!({})),
-        (with("events", json!({"opera": 2})), json!({})),
-        (with("aud", json!(["other", "orders"])), json!({})),
-        (with("exp", json!(now() - 5)), json!({})),
+        (with_claim("role", json!(["staff"])), json!({"role": ["staff"]})),
+        (with_claim("email", json!("ann@shop.example")), json!({})),
+        (with_claim("events", json!({"opera": 2})), json!({})),
+        (with_claim("aud", json!(["other", "orders"])), json!({})),
+        // Clocks may differ a little.
+        (with_claim("exp", json!(now() - 5)), json!({})),
     ] {
         for path in ["/v1/call/w", "/v1/query/w", "/v1/query/w?stale"] {
             let answer = post(&cluster, NODE, path, &bearer(&token)).await;
@@ -103,27 +107,32 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
 
     // These tokens are refused.
     let valid = key.token(&claims);
+    // The claims of bob, with the signature for those of ann.
     let changed =
         valid.replace(&base64(claims.to_string()), &base64(provider.claims("bob").to_string()));
+    // A node that let the token choose the algorithm would accept an HMAC whose secret is the public key.
     let public = hmac::Key::new(hmac::HMAC_SHA256, key.public["x"].as_str().unwrap().as_bytes());
-    let with_public = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
+    let sign_with_public_key = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
     for (name, token) in [
-        ("wrong issuer", with("iss", json!("https://login.example"))),
-        ("no issuer", with("iss", Value::Null)),
-        ("wrong audience", with("aud", json!("other"))),
-        ("no audience", with("aud", Value::Null)),
-        ("expired", with("exp", json!(now() - 120))),
-        ("no expiry", with("exp", Value::Null)),
-        ("not yet valid", with("nbf", json!(now() + 600))),
-        ("no subject", with("sub", Value::Null)),
-        ("empty subject", with("sub", json!(""))),
-        ("large claim", with("role", json!("x".repeat(16 << 10)))),
-        ("large token", with("other", json!("x".repeat(32 << 10)))),
+        ("wrong issuer", with_claim("iss", json!("https://login.example"))),
+        ("no issuer", with_claim("iss", Value::Null)),
+        ("wrong audience", with_claim("aud", json!("other"))),
+        ("no audience", with_claim("aud", Value::Null)),
+        ("expired", with_claim("exp", json!(now() - 120))),
+        ("no expiry", with_claim("exp", Value::Null)),
+        ("not yet valid", with_claim("nbf", json!(now() + 600))),
+        ("no subject", with_claim("sub", Value::Null)),
+        ("empty subject", with_claim("sub", json!(""))),
+        ("large claim", with_claim("role", json!("x".repeat(16 << 10)))),
+        ("large token", with_claim("other", json!("x".repeat(32 << 10)))),
         ("logout", token(&json!({"alg": "EdDSA", "typ": "logout+jwt"}), &claims, &key.sign)),
         ("event", token(&json!({"alg": "EdDSA", "typ": "secevent+jwt"}), &claims, &key.sign)),
-        ("logout without a type", with("events", json!({"http://schemas.openid.net/event/a": {}}))),
-        ("refresh token", with("typ", json!("Refresh"))),
-        ("bound to a key", with("cnf", json!({"jkt": "a"}))),
+        (
+            "logout without a type",
+            with_claim("events", json!({"http://schemas.openid.net/event/a": {}})),
+        ),
+        ("refresh token", with_claim("typ", json!("Refresh"))),
+        ("bound to a key", with_claim("cnf", json!({"jkt": "a"}))),
         ("changed payload", changed),
         ("another key with the same id", stranger.token(&claims)),
         ("unknown key", Key::ed25519("new").token(&claims)),
@@ -135,7 +144,7 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
         ("no algorithm", token(&json!({"alg": "none"}), &claims, |_| Vec::new())),
         (
             "public key as a secret",
-            token(&json!({"alg": "HS256", "kid": "ed"}), &claims, with_public),
+            token(&json!({"alg": "HS256", "kid": "ed"}), &claims, sign_with_public_key),
         ),
         ("test user", "dev:ann".to_owned()),
         ("visitor", "visitor".to_owned()),
@@ -168,7 +177,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     let (cluster, _module) = start(settings(1, tables)).await;
     let user = |id: &str| bearer(&key.token(&provider.claims(id)));
 
-    // The error for an unknown path lists all routes, so a new one fails here until it is in a list.
+    // The error for an unknown path lists all routes, so a new one fails here until it is in this `match`.
     let (_, unknown) = post(&cluster, NODE, "/v1/unknown", &user("ann")).await;
     let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
     for path in words.filter(|word| word.starts_with('/')) {
@@ -179,6 +188,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
             _ => panic!("may users use {path}?"),
         };
         let line = format!("{method} {path}");
+        // The path serves as the user's id, so that no user exceeds the rate. No route lets a user name a session.
         let response = request(&cluster, &line, &user(path)).await;
         assert_eq!(response.contains("urn:quorate:forbidden"), !is_open, "{line}: {response}");
         let session = format!("{}Quorate-Session: any\r\n", user(path));
@@ -188,15 +198,20 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
         );
     }
 
-    // Batched calls are one running request, but each command counts.
-    let calls =
-        [[r#"{"path":"/v1/query/c"}"#; 40].as_slice(), &[r#"{"path":"/v1/call/w"}"#; 9]].concat();
+    // A batch counts as one running request, but each of its commands counts against the user's rate.
+    let queries = [r#"{"path":"/v1/query/c"}"#; 40];
+    let commands = [r#"{"path":"/v1/call/w"}"#; 9];
+    let calls = [queries.as_slice(), &commands].concat();
     let calls = format!("[{}]", calls.join(","));
     let headers = user("eve");
     let (_, lines) = cluster.post(NODE, "/v1/calls", &headers, &calls).await.unwrap();
     let refused = lines.lines().filter(|line| line.contains(r#""status":429"#)).count();
-    assert!(refused > 0 && refused < 9, "{lines}");
-    assert_eq!(lines.matches(r#""status":200"#).count(), 49 - refused, "{lines}");
+    assert!(refused > 0 && refused < commands.len(), "{lines}");
+    assert_eq!(
+        lines.matches(r#""status":200"#).count(),
+        queries.len() + commands.len() - refused,
+        "{lines}"
+    );
 
     // A page of the listed origin can read even a refusal. Other pages are refused.
     let page = "Origin: https://shop.example\r\n";
@@ -234,8 +249,8 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     // A user who exceeds the rate is told when to retry.
     let eve = user("eve");
     let too_quick = async || {
-        Some(request(&cluster, "POST /v1/call/e", &eve).await)
-            .filter(|response| response.contains(" 429 "))
+        let response = request(&cluster, "POST /v1/call/e", &eve).await;
+        if response.contains(" 429 ") { Some(response) } else { None }
     };
     assert!(
         wait_for("a command is too early", too_quick).await.unwrap().contains("retry-after: 1")
@@ -278,8 +293,8 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         (200, 401)
     );
 
-    // Restart twice, which each time allows another fetch. First the provider goes down after the node has its
-    // keys, and logins continue. Then the node starts without keys, and answers 503.
+    // Restart twice, because each start allows another fetch. The first time, the provider goes down after the node has
+    // its keys, and logins continue. The second time, the provider is still down, so the node answers 503.
     for has_keys in [true, false] {
         cluster.stop_node(NODE).await.unwrap();
         cluster.restart_node(NODE).unwrap();
@@ -288,6 +303,7 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
             wait_for_keys(&cluster).await;
             assert_eq!(status(&cluster, &new_token).await, 200);
             provider.go_down();
+            // The node does not know this key, so it tries to fetch the keys, and fails.
             assert_eq!(status(&cluster, &old_token).await, 401);
         }
         assert_eq!(status(&cluster, &new_token).await, if has_keys { 200 } else { 503 });
@@ -297,6 +313,7 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         let (_, checks) = cluster.get(NODE, "/readyz?verbose").await.unwrap();
         assert_eq!(checks.contains("[!]users are refused"), !has_keys, "{checks}");
     }
+    // Only the four commands with status 200 have run.
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(4)));
 
     // The user's id is on disk, but the token is neither there nor in the log.
@@ -336,6 +353,7 @@ fn config_check_refuses_an_origin_that_never_matches() {
 
 #[tokio::test]
 async fn kv_refuses_users_whose_keys_come_from_a_file() {
+    // This file has a public key, and in `parts` the header, claims and signature of a token that the key has signed.
     const RS256: &str = include_str!("users/rs256.json");
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("jwks.json");
@@ -412,14 +430,16 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());
     let applied = Cell::new(0);
     let ann = user("ann");
-    let load = async |node| loop {
+    // Counts the successes at one node. Returns the first failure, or the first response to a command that was sent
+    // after the deployment.
+    let send_until_refused = async |node| loop {
         let was_deployed = deploy.is_finished();
         match post(&cluster, node, "/v1/call/d", &ann).await {
             (200, _) if !was_deployed => applied.set(applied.get() + 1),
             (status, answer) => return (status, answer),
         }
     };
-    let ends = futures::future::join_all(cluster.ids().into_iter().map(&load)).await;
+    let ends = futures::future::join_all(cluster.ids().into_iter().map(&send_until_refused)).await;
     let output = deploy.await.unwrap();
     assert!(output.status.success(), "{output:?}");
 
@@ -427,6 +447,7 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     assert!(ends.iter().all(|(status, _)| *status == 403), "{ends:?}");
     let client = client(&cluster);
     assert_eq!(post(&cluster, NODE, "/v1/query/d", &client).await.1, applied.get());
+    // The query `z` counts the commands of clients.
     assert_eq!(
         post(&cluster, NODE, "/v1/query/z", &client).await.1,
         1,

@@ -1,4 +1,8 @@
-//! Two modules with each attribute of `#[module]`, each collection and each stored type, and what they store.
+//! Records what modules store, so that later releases of the Rust library can be compared with it.
+//!
+//! [`Depot`] and the module in `bank.rs` together use each attribute of `#[module]`, each collection and each stored
+//! type. Their logic and values are arbitrary. `cargo xtask freeze` copies this file to `tests/releases/VERSION/`, and
+//! saves the output of [`transcript`] beside it. Later releases must compile the copy, and give the same output.
 
 #[path = "bank.rs"]
 mod bank;
@@ -133,27 +137,27 @@ impl Depot {
 
     #[timer(SWEEP)]
     fn sweep(cx: &mut Context<Self>) -> Result<()> {
-        note(cx, "swept")
+        log_event(cx, "swept")
     }
 
     #[job_failed(DELIVERIES)]
     fn lost(cx: &mut Context<Self>, job: Job<u64>) -> Result<()> {
-        note(cx, &format!("lost {}", job.id))
+        log_event(cx, &format!("lost {}", job.id))
     }
 
     #[session_created]
     fn came(cx: &mut Context<Self>, _: SessionId, capabilities: &Capabilities) -> Result<()> {
-        note(cx, &format!("came {capabilities:?}"))
+        log_event(cx, &format!("came {capabilities:?}"))
     }
 
     #[session_expired]
     fn left(cx: &mut Context<Self>, _: SessionId, reason: SessionEnd) -> Result<()> {
-        note(cx, &format!("left {reason:?}"))
+        log_event(cx, &format!("left {reason:?}"))
     }
 
     #[request_acknowledged]
     fn acknowledged(cx: &mut Context<Self>, _: SessionId, up_to: u64) -> Result<()> {
-        note(cx, &format!("acknowledged {up_to}"))
+        log_event(cx, &format!("acknowledged {up_to}"))
     }
 
     #[migrate(from = 1)]
@@ -163,11 +167,12 @@ impl Depot {
 
     #[migrate_down(to = 1)]
     fn down(cx: &mut Context<Self>) -> Result<()> {
-        note(cx, "down")
+        log_event(cx, "down")
     }
 }
 
-fn note(cx: &mut Context<Depot>, event: &str) -> Result<()> {
+/// Stores `event`, so that the transcript shows that a hook has run.
+fn log_event(cx: &mut Context<Depot>, event: &str) -> Result<()> {
     EVENTS.insert(cx, event).map(drop)
 }
 
@@ -179,27 +184,30 @@ pub fn transcript() -> String {
 #[derive(Default)]
 struct Transcript {
     text: String,
+    /// The keys and timers after the last step.
     stored: Vec<String>,
 }
 
 impl Transcript {
+    /// Appends `step`, and then the lines that have left (`-`) or entered (`+`) the stored data.
     fn record(&mut self, step: &str, stored: Vec<String>) {
         writeln!(self.text, "{step}").unwrap();
-        for (sign, lines, others) in [('-', &self.stored, &stored), ('+', &stored, &self.stored)] {
-            for line in lines.iter().filter(|line| !others.contains(line)) {
-                writeln!(self.text, "  {sign} {line}").unwrap();
-            }
+        let removed = self.stored.iter().filter(|line| !stored.contains(line));
+        let added = stored.iter().filter(|line| !self.stored.contains(line));
+        for (sign, line) in removed.map(|line| ('-', line)).chain(added.map(|line| ('+', line))) {
+            writeln!(self.text, "  {sign} {line}").unwrap();
         }
         self.stored = stored;
     }
 }
 
+/// Returns the bytes as escaped ASCII. Double quotes stay as they are, so that JSON is readable.
 fn shown(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string().replace("\\\"", "\"")
 }
 
 /// Returns a line for each key and each timer.
-fn stored<M>(sim: &mut Sim<M>) -> Vec<String> {
+fn stored_lines<M>(sim: &mut Sim<M>) -> Vec<String> {
     let data = sim.state().into_iter();
     let data = data.map(|(key, value)| format!("{} = {}", shown(&key), shown(&value)));
     let timers = sim.machine().timers().unwrap().into_iter();
@@ -208,7 +216,10 @@ fn stored<M>(sim: &mut Sim<M>) -> Vec<String> {
     data.chain(timers).map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// Hides the digits of marks, of the keys of jobs, and of times in microseconds. They depend on log indexes.
+/// Hides each run of 16 or 32 hex digits that begins a word: `1767225600000042` becomes `<16 digits>`.
+///
+/// Such runs are random ids of messages and jobs, or times in microseconds. They depend on log indexes, which may
+/// change with a release.
 fn masked(line: &str) -> String {
     let words = line.split_inclusive(|char: char| !char.is_ascii_alphanumeric());
     let mask = |word: &str| {
@@ -223,11 +234,13 @@ fn masked(line: &str) -> String {
 
 fn depot_transcript() -> String {
     let mut sim = Sim::native::<Depot>();
-    // The start may take another number of log entries, each of which takes a microsecond.
+    // Round the time up to a millisecond. Each log entry takes a microsecond, and a later release may start with a
+    // different number of entries.
     sim.advance(Duration::from_micros(1000 - sim.time().as_micros() % 1000));
     let worker = sim.session(&[("drive", "v1"), ("work-slots", "2")]);
     let mut transcript = Transcript::default();
-    let mut record = |sim: &mut Sim<Depot>, step: String| transcript.record(&step, stored(sim));
+    let mut record =
+        |sim: &mut Sim<Depot>, step: String| transcript.record(&step, stored_lines(sim));
 
     let sent = [sim.as_user("ann").send(Some(9_u32)), sim.as_user("ann").send(None)];
     record(&mut sim, format!("users send {sent:?}"));
@@ -263,9 +276,12 @@ fn depot_transcript() -> String {
     transcript.text
 }
 
-/// The account bob belongs to partition 1. The accounts ann and nobody belong to partition 2.
+/// Runs the module `Bank` as two services: bank with two partitions, and audit with one.
+///
+/// The account `bob` belongs to partition 1. The accounts `ann` and `nobody` belong to partition 2.
 fn bank_transcript() -> String {
-    let mut services = Services::new(1);
+    let seed = 1;
+    let mut services = Services::new(seed);
     let bank = services.add("bank", 2, Sim::native::<Bank>);
     let audit = services.add("audit", 1, Sim::native::<Bank>);
     let mut transcript = Transcript::default();
@@ -274,8 +290,8 @@ fn bank_transcript() -> String {
         for (name, service, partition) in
             [("bank", &bank, 1), ("bank", &bank, 2), ("audit", &audit, 1)]
         {
-            let own = stored(services.partition(service, partition));
-            lines.extend(own.iter().map(|line| format!("{name} {partition}: {}", masked(line))));
+            let stored = stored_lines(services.partition(service, partition));
+            lines.extend(stored.iter().map(|line| format!("{name} {partition}: {}", masked(line))));
         }
         transcript.record(&masked(step), lines);
     };
@@ -286,7 +302,8 @@ fn bank_transcript() -> String {
     };
     record(&mut services, "the services start");
 
-    // The first messages wait for the count of the receiver. The later ones go straight to their pair.
+    // In the first round, messages wait until the sender learns how many partitions the receiver has. In the second,
+    // they go straight into the queue for their partition.
     for _round in 0..2 {
         for (partition, command) in [
             (1, r#"{"open":{"account":"bob","balance":100}}"#),
@@ -312,8 +329,10 @@ fn bank_transcript() -> String {
         record(&mut services, "the relay delivers");
     }
     let misplaced = services.partition(&bank, 1).balance("ann").unwrap_err();
+    // The code is `Error::WRONG_PARTITION`.
     assert_eq!(misplaced.code(), Some(0xffff_000e));
 
+    // Return an undelivered message to its sender, and submit four jobs.
     for command in [
         r#"{"transfer":{"from":"bob","to":"ann","amount":8}}"#,
         r#"{"quorate.return":{"service":"self","partition":2,"up-to":5,"without-receiver":true}}"#,
@@ -326,6 +345,8 @@ fn bank_transcript() -> String {
         let step = call(&mut services, 1, command);
         record(&mut services, &step);
     }
+
+    // A worker gets the jobs, and reports each kind of outcome.
     let capabilities =
         [("work-on", "statements"), ("work-slots", "4"), ("quorate.client", "printer")];
     let worker = services.partition(&bank, 1).session(&capabilities);
@@ -349,10 +370,11 @@ fn bank_transcript() -> String {
     let count = services.partition(&bank, 1).work_on(&STATEMENTS, |_, _| Ok(5)).unwrap();
     record(&mut services, &format!("a worker does {count} job"));
 
+    // Read a page of events again, up to its cursor.
     let first = services.partition(&bank, 1).events(None, None).unwrap();
     let query = format!(r#"{{"events":{{"until":"{}"}}}}"#, first.next.unwrap());
     let again = services.partition(&bank, 1).query_bytes(query.as_bytes()).unwrap();
-    // The cursor is no random number, so it needs no mask.
+    // The cursor is not random, so it needs no mask.
     writeln!(transcript.text, "{query} -> {}", shown(&again)).unwrap();
     assert_eq!(services.partition(&bank, 2).as_visitor().balance("ann"), Ok(97));
     transcript.text

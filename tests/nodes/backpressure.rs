@@ -1,5 +1,8 @@
 //! Nodes refuse data that they cannot process or store. A follower takes no more entries if it
 //! applies them too slowly, or cannot flush them. A leader then takes no more commands.
+//!
+//! The nodes run in memory, with the module kv. The first argument of `call` and `command` is the number of the command
+//! in its session. `create_with` takes an arbitrary creation key, and the session timeout in milliseconds.
 #![allow(clippy::disallowed_methods, reason = "some tests read the virtual time of the runtime")]
 
 use crate::memory;
@@ -8,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use memory::{
     ClientConnection, Cluster, Host, ModuleFaults, NODES, NodeSetup, delete, done, get, set, value,
@@ -23,9 +27,11 @@ use quorate_storage::disk::Disk;
 use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::reserve::FILE as RESERVE;
 
-/// Large values, so that 64 MiB are far fewer than 256 entries.
+/// A limit on the number of unapplied entries, which entries of [`VALUE_BYTES`] do not reach.
+const HIGH_LAG_MAX: u64 = 256;
+/// With values of this size, few entries reach [`BACKLOG_BYTES_MAX`].
 const VALUE_BYTES: usize = 1_000_000;
-/// Largest size of committed entries that a follower has not applied.
+/// Maximum total size of the committed entries that a follower has not applied.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// Entries on their way to the follower are accepted above the limit.
 const SLACK_BYTES: usize = 16 << 20;
@@ -34,18 +40,24 @@ fn log_end(host: &Host) -> u64 {
     host.group.log().bounds().end
 }
 
-/// Returns number and size of the committed entries that are not applied.
-fn backlog(host: &Host) -> (u64, usize) {
+/// The committed entries that a node has not applied.
+struct Backlog {
+    entries: u64,
+    bytes: usize,
+}
+
+fn backlog(host: &Host) -> Backlog {
     let status = host.group.consensus().status();
     let committed = status.committed_index.unwrap_or(0);
     let applied = status.applied_index.unwrap_or(0);
     let bytes = host.group.log().bytes_of(applied + 1..committed + 1);
-    (committed.saturating_sub(applied), bytes)
+    Backlog { entries: committed.saturating_sub(applied), bytes }
 }
 
 /// A cluster with real threads, and a follower whose modules can be blocked.
 struct ThreadedCluster {
     cluster: Cluster,
+    /// Blocks the module of the follower `slow`.
     faults: Arc<ModuleFaults>,
     leader: u64,
     slow: u64,
@@ -53,6 +65,7 @@ struct ThreadedCluster {
 }
 
 impl ThreadedCluster {
+    /// `apply_lag_max` is the number of unapplied entries above which a follower takes no more.
     async fn start(apply_lag_max: u64) -> Self {
         let faults: BTreeMap<u64, Arc<ModuleFaults>> =
             (1..=NODES).map(|node| (node, Arc::default())).collect();
@@ -92,16 +105,16 @@ impl ThreadedCluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "soak"]
 async fn unapplied_entries_of_a_follower_are_limited_in_bytes() {
-    let mut threaded = ThreadedCluster::start(256).await;
+    let mut threaded = ThreadedCluster::start(HIGH_LAG_MAX).await;
     threaded.faults.block_calls(true);
     let value = "v".repeat(VALUE_BYTES);
     let commands = (BACKLOG_BYTES_MAX + 2 * SLACK_BYTES) / VALUE_BYTES;
     for request in 1..=commands as u64 {
         assert_eq!(threaded.client.call(request, set("a", &value)).await, done());
     }
-    wait_until("the limit is reached", || backlog(threaded.slow()).1 > BACKLOG_BYTES_MAX).await;
-    let (entries, bytes) = backlog(threaded.slow());
-    assert!(entries < 256, "{entries} entries");
+    wait_until("the limit is reached", || backlog(threaded.slow()).bytes > BACKLOG_BYTES_MAX).await;
+    let Backlog { entries, bytes } = backlog(threaded.slow());
+    assert!(entries < HIGH_LAG_MAX, "{entries} entries");
     assert!(bytes < BACKLOG_BYTES_MAX + SLACK_BYTES, "{bytes} bytes");
     let missing = threaded.missing_entries();
     assert!(missing > 20, "{missing} entries are missing");
@@ -116,7 +129,7 @@ async fn unapplied_entries_of_a_follower_are_limited_in_number() {
     for request in 1..=100 {
         assert_eq!(threaded.client.call(request, set("a", "v")).await, done());
     }
-    wait_until("the limit is reached", || backlog(threaded.slow()).0 > ENTRIES_MAX).await;
+    wait_until("the limit is reached", || backlog(threaded.slow()).entries > ENTRIES_MAX).await;
     let missing = threaded.missing_entries();
     assert!(missing > 50, "{missing} entries are missing");
     threaded.finish().await;
@@ -140,7 +153,7 @@ async fn flush_until(host: &Host, why: &str, mut condition: impl FnMut() -> bool
     tokio::time::timeout(Duration::from_secs(240), flushing).await.expect(why);
 }
 
-/// Restarts a follower that cannot flush. Returns its id and that of the leader.
+/// Restarts a follower with [`disable_flush`]. Returns its id, and then that of the leader.
 async fn restart_without_flush(cluster: &mut Cluster) -> (u64, u64) {
     cluster.wait_until_equal().await;
     let leader = cluster.leader().await;
@@ -148,6 +161,25 @@ async fn restart_without_flush(cluster: &mut Cluster) -> (u64, u64) {
     let disk = cluster.stop_node(slow).await;
     cluster.try_start_node(slow, disk, disable_flush).await.unwrap();
     (slow, leader)
+}
+
+/// Returns the frames that begin a stream of appends: the header, and an append of the leader's first entry.
+async fn append_frames(leader: &Host, follower: &Host) -> [Bytes; 2] {
+    let header = Envelope {
+        cluster: follower.group.local_node().cluster(),
+        from: leader.group.local_node().name(),
+        to: follower.group.local_node().name(),
+        kind: Kind::AppendStream,
+    };
+    let first =
+        leader.group.log().read_piece(leader.first_entry()..u64::MAX).await.unwrap().remove(0);
+    let append = rpc::encode_append(&AppendEntriesRequest {
+        vote: to_raft_vote(leader.group.log().vote().unwrap()),
+        prev_log_id: None,
+        leader_commit: None,
+        entries: vec![to_raft_entry(first).unwrap()],
+    });
+    [header.encode(&[]), append]
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,22 +208,8 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     let status = leader.group.consensus().status();
     assert!(status.answering.contains(&slow_id), "the follower answers heartbeats");
 
-    // The follower delays a stream of appends for 30 s, and then ends it.
-    let header = Envelope {
-        cluster: slow.group.local_node().cluster(),
-        from: leader.group.local_node().name(),
-        to: slow.group.local_node().name(),
-        kind: Kind::AppendStream,
-    };
-    let first =
-        leader.group.log().read_piece(leader.first_entry()..u64::MAX).await.unwrap().remove(0);
-    let append = rpc::encode_append(&AppendEntriesRequest {
-        vote: to_raft_vote(leader.group.log().vote().unwrap()),
-        prev_log_id: None,
-        leader_commit: None,
-        entries: vec![to_raft_entry(first).unwrap()],
-    });
-    let frames = futures::stream::iter([header.encode(&[]), append]);
+    // The follower holds a new stream of appends for 30 s without an answer, and then ends it.
+    let frames = futures::stream::iter(append_frames(leader, slow).await);
     let frames = frames.chain(futures::stream::pending());
     let began = tokio::time::Instant::now();
     let mut responses =
@@ -259,21 +277,23 @@ async fn leader_with_full_memtables_applies_no_commands() {
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert!(state.unflushed_bytes() < 7 << 20, "{state:?}");
     let mut answered = 0;
-    let mut count = || {
+    let mut answered_so_far = || {
         answered += clients.iter_mut().map(|client| client.arrived().len()).sum::<usize>();
         answered
     };
     let all = usize::from(SESSIONS) * COMMANDS as usize;
-    let early = count();
+    let early = answered_so_far();
     assert!(early < all - 20, "{early} commands are answered");
-    flush_until(&host, "all commands are answered", || count() == all).await;
+    flush_until(&host, "all commands are answered", || answered_so_far() == all).await;
 }
 
-/// Larger than the unused space in the files.
+/// The size of the *reserve*, a file that a node deletes when its disk is almost full. It is larger than the unused
+/// space in the node's other files.
 const RESERVE_BYTES: u64 = 16 << 20;
 
 /// Limits the free space of a disk.
 fn set_free_bytes(disk: &MemoryDisk, bytes: u64) {
+    // The disk does not tell its used bytes, but they are the difference between a limit and the free space.
     disk.limit_bytes(Some(u64::MAX));
     let used = u64::MAX - disk.free_bytes().unwrap();
     disk.limit_bytes(Some(used + bytes));
@@ -295,6 +315,7 @@ async fn almost_full_disk_accepts_sessions_reads_and_deletions() {
     let reserve = host.group.reserve();
     assert_eq!(reserve.problem(), None);
 
+    // The disk fills up. With the space of the reserve, the node runs commands that do not grow the data.
     set_free_bytes(&disk, 0);
     wait_until("the reserve is deleted", || !disk.exists(RESERVE).unwrap()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -305,10 +326,11 @@ async fn almost_full_disk_accepts_sessions_reads_and_deletions() {
     assert_eq!(other.call(1, get("a")).await, value("1"));
     assert!(matches!(other.call(2, delete("a")).await, Outcome::Success { .. }));
 
+    // That space is used up too, so even a deletion is refused.
     set_free_bytes(&disk, 0);
     wait_until("the disk is full", || reserve.is_full()).await;
     assert!(is_overloaded(&other.call(3, delete("a")).await));
-    // A client that announces its revision learns the cause.
+    // A client that announces the newest revision of the protocol gets `DiskFull` instead of `Overloaded`.
     other.send(Revision::NEWEST.announcement()).await;
     let ServerMessage::Topology { nonce, .. } = other.next().await else { panic!("no topology") };
     assert_eq!(Revision::of_node(nonce), Revision::NEWEST);

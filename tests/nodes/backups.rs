@@ -1,10 +1,18 @@
 //! Tests continuous backups: copying a cluster to an archive, and reading that archive again.
 //!
-//! The three nodes and the archive are in memory (`backups/fixture.rs`), and time is virtual. `backup.copy(&cluster, 3)` runs
-//! a copier for three seconds, and then kills it. So each call is also a restart of the copier.
+//! The three nodes and the archive are in memory (`backups/fixture.rs`), and time is virtual. A *copier* is the process
+//! of `quorate backup run`. `backup.copy(&cluster, 3)` starts a new one, and kills it after three seconds.
 //!
-//! Unless a test says otherwise, the module is tally. Its command `a` increments a counter, which version 1 stores under the
-//! key `aa`.
+//! Unless a test says otherwise, the module is tally. Its command `a` increments a counter. The key of a counter is a
+//! letter for the state version, and then the command: `aa` in state version 1. `Tally::new(1, 3)` is version 1 with
+//! state version 3.
+//!
+//! An archive consists of *objects*: snapshots, *segments* with log entries, and a *record* of what the archive should
+//! have. A snapshot is stored as one or more *parts*, and an object that completes them. A *span* is a range of entries
+//! that can all be restored.
+//!
+//! `backup.check` compares a restored state with that of the nodes. `backup.verify` replays from each snapshot if its
+//! argument is true, and otherwise from the newest one.
 
 mod fixture;
 mod histories;
@@ -199,7 +207,8 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
         sleep(keep).await;
         let index = call(&cluster, b"a").await;
 
-        // Kill the copier one moment later than in the last round. The archive must stay sound.
+        // Kill the copier one moment later than in the last round. Each write or deletion has one moment before it,
+        // and one after it. The archive must stay sound.
         backup.store.moments_left.set(Some(moment));
         backup.copy(&cluster, 5).await;
         let was_killed = backup.store.moments_left.take() == Some(0);
@@ -248,6 +257,7 @@ async fn clock_that_jumps_ahead_deletes_nothing() {
 async fn age_grows_only_while_commands_may_be_missing() {
     const STEP: Duration = Duration::from_secs(10);
     let (cluster, backup) = start().await;
+    // The time since the copier last knew that the archive lacked no command.
     let age = || backup.status.borrow().newest.unwrap().age(&backup.driver);
     let outage = async {
         sleep(3 * STEP).await;
@@ -304,7 +314,9 @@ async fn pass_hours(cluster: &Cluster, backup: &Backup, hours: i64) {
     for driver in cluster.hosts.values().map(|host| &host.driver).chain([&backup.driver]) {
         driver.shift_wall_clock(hours * HOUR_US);
     }
-    sleep(Duration::from_secs(if hours < 24 { 2 } else { 70 })).await;
+    // Replicated time follows a jump of more than a day only after a minute.
+    let seconds = if hours < 24 { 2 } else { 70 };
+    sleep(Duration::from_secs(seconds)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,7 +345,7 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     backup.check(&cluster, old).await;
     backup.policy.keep = None;
 
-    // Without a record, the key is unknown, and the retention may have been any.
+    // Without the record, the copier knows neither the key nor the retention. It asks for the key, and deletes nothing.
     backup.store.objects.borrow_mut().remove("record");
     assert!(matches!(backup.verify(false).await, Err(Error::Damaged { .. })));
     backup.copy(&cluster, 10).await;
@@ -355,6 +367,7 @@ async fn shorter_retention_applies_once_its_process_has_run_for_long() {
     call_and_copy(&cluster, &backup).await;
     backup.policy.keep = Some(Duration::from_secs(60));
     backup.policy.review_interval = Duration::from_millis(100);
+    // A copier shortens the retention only after 144 review intervals, which here are 14.4 s.
     for (seconds, keep) in [(10, 3600), (20, 60)] {
         backup.copy(&cluster, seconds).await;
         assert_eq!(backup.reader().await.current().unwrap().keep().unwrap().as_secs(), keep);
@@ -365,6 +378,7 @@ async fn shorter_retention_applies_once_its_process_has_run_for_long() {
 async fn idle_cluster_gets_a_daily_snapshot_and_stays_fresh() {
     let (cluster, mut backup) = start().await;
     backup.policy.keep = Some(Duration::from_secs(30 * 24 * 3600));
+    // A snapshot is due 24 hours after the last one, so in every second round.
     for snapshots in [1, 2, 2, 3] {
         pass_hours(&cluster, &backup, 13).await;
         backup.copy(&cluster, 3).await;
@@ -400,15 +414,16 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     // An hour later, the copier merges the small segments into an encrypted one, without the private key.
     pass_hours(&cluster, &backup, 1).await;
     indexes.push(call(&cluster, b"a").await);
-    let stale = quorate_backup::Reader::open(&backup.store, keys.clone(), "").await.unwrap();
+    let earlier_reader =
+        quorate_backup::Reader::open(&backup.store, keys.clone(), "").await.unwrap();
     backup.copy(&cluster, 20).await;
     assert!(backup.store.paths("/log/").iter().all(|path| !small.contains(path)));
     assert!(!has_secret(&backup));
     let checksums = Scope { is_all: true, replays: false };
     verify(&backup.reader().await, &backup, checksums).await.unwrap();
     // A reader that has listed the small segments finds the large one.
-    verify(&stale, &backup, Scope { is_all: true, replays: true }).await.unwrap();
-    drop(stale);
+    verify(&earlier_reader, &backup, Scope { is_all: true, replays: true }).await.unwrap();
+    drop(earlier_reader);
 
     // A replay needs the right key.
     for wrong in [Keys::default(), key_pair().1] {
@@ -442,13 +457,14 @@ async fn damaged_objects_are_passed_over_if_others_have_their_data() {
     pass_hours(&cluster, &backup, 25).await;
     let last = call_and_copy(&cluster, &backup).await;
 
-    // The archive has two snapshots, each with a first part.
+    // The archive has two snapshots. The name of a first part ends with the number 0.
     let parts = backup.store.paths("-000000");
-    let segments = backup.store.paths("/log/");
     let parts: Vec<_> = parts.iter().filter(|path| path.ends_with("-000000")).collect();
-    // The second segment is the merged one, whose sources are still there.
-    assert_eq!(segments[0].split('-').next(), segments[1].split('-').next());
     assert_eq!(parts.len(), 2);
+    // The copier has merged small segments into `segments[1]`, and has not deleted them yet. So two names begin with
+    // the same index.
+    let segments = backup.store.paths("/log/");
+    assert_eq!(segments[0].split('-').next(), segments[1].split('-').next());
 
     // Damage the newer snapshot, and then the merged segment. A restore still works, but `verify` reports the damage.
     for path in [parts[1], &segments[1]] {
@@ -457,7 +473,7 @@ async fn damaged_objects_are_passed_over_if_others_have_their_data() {
         assert!(matches!(backup.verify(true).await, Err(Error::Damaged { .. })));
     }
 
-    // The copier does not delete the sources of a damaged segment.
+    // The copier keeps the small segments, because the merged one is damaged.
     backup.copy(&cluster, 10).await;
     backup.check(&cluster, last).await;
 }
@@ -526,7 +542,7 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         (part, flipped(part), "checksum"),
         (part, None, "missing"),
     ] {
-        // The name of a missing segment is known only up to its first entry.
+        // The error names a missing object only by its first index, which is the part of its name before the `-`.
         let name = if content.is_none() { path.split('-').next().unwrap() } else { path };
         let mut objects = sound.clone();
         objects.remove(path);
@@ -583,7 +599,8 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
 
 #[tokio::test(start_paused = true)]
 async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
-    let (cluster, backup) = start_with(Tally::new(1, 1).wasm(), 1).await;
+    let log_keep_bytes = 1;
+    let (cluster, backup) = start_with(Tally::new(1, 1).wasm(), log_keep_bytes).await;
     let early = call_and_copy(&cluster, &backup).await;
 
     // The nodes purge these entries while no copier runs.
@@ -619,14 +636,15 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
 
 #[tokio::test(start_paused = true)]
 async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones() {
-    // This version writes the count, and then traps if the count has become 3.
+    // `step` is the code for the number that a command adds. If the old count (at address 2048) is 2, it overwrites the
+    // counter with garbage and traps. Otherwise it gives 1.
     let step = "(block (result i64)
         (if (i64.eq (i64.load (i32.const 2048)) (i64.const 2))
           (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
         (i64.const 1))";
     let (cluster, backup) = start_with(Tally { step, ..Tally::new(1, 1) }.wasm(), WHOLE_LOG).await;
 
-    // The commands arrive together, so several share an entry.
+    // The commands arrive together, so several share an entry. Command 5 traps, and command 9 is out of order.
     let caller = Caller { name: "billing".to_owned(), ..Caller::node() };
     let mut client = cluster.connect_as(caller).await;
     client.create().await;
@@ -644,6 +662,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
     assert_eq!(counts, [Some(1), Some(2), None]);
     let [first, second, moved] = [0, 1, 2].map(|number| &changes[number].origin);
     assert_eq!((first.index, first.position + 2), (second.index, second.position));
+    // A command that is not JSON is shown in hex: 61 is `a`.
     assert_eq!((first.caller.as_deref(), &*first.command), (Some("billing"), "61"));
     assert_eq!((moved.index, moved.cause), (activation, Cause::Deployment));
 }
@@ -679,6 +698,7 @@ async fn history_and_comparison_name_the_user() {
 
 #[tokio::test(start_paused = true)]
 async fn state_in_a_migration_names_its_activation() {
+    // A module whose migration takes this many steps.
     let module = |version, steps| {
         step_module(StepModule { version, steps, traps_at: None, sets_timer: false })
     };
@@ -729,7 +749,7 @@ async fn comparison_shows_each_different_answer() {
     let (summary, found) = differences(&backup, &same).await.unwrap();
     assert_eq!((summary.compared, summary.differing, found), (4, 0, vec![]));
 
-    // This one adds the old count plus one, so only the second command `a` gets a different answer.
+    // This candidate adds the old count plus one, so only the second command `a` gets a different answer.
     let step = "(i64.add (i64.load (i32.const 2048)) (i64.const 1))";
     let (summary, found) = differences(&backup, &Tally { step, ..same.clone() }).await.unwrap();
     let [Difference { origin, was, would }] = &*found else { panic!("{found:?}") };
@@ -737,13 +757,14 @@ async fn comparison_shows_each_different_answer() {
         (summary.differing, origin.index, origin.caller.as_deref()),
         (1, second, Some("shop"))
     );
+    // An answer is the version, and then the count in 8 bytes, here in hex.
     assert_eq!((&**was, &**would), ("010200000000000000", "010300000000000000"));
 
     // A candidate whose migration traps cannot be compared.
     let refused = differences(&backup, &Tally { migrate: "unreachable", ..same.clone() }).await;
     assert!(matches!(refused, Err(Error::NotActivated(_))), "{refused:?}");
 
-    // Version 3 can replace only the module that is deployed now.
+    // State version 3 migrates only from version 2, so the commands before this deployment are skipped.
     deploy(&cluster, &same.wasm()).await;
     call_and_copy(&cluster, &backup).await;
     let third = Tally { migrates_from: vec![2], ..Tally::new(1, 3) };

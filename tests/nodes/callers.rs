@@ -1,6 +1,9 @@
 //! Tests the rights of authenticated clients at the gateway, with three nodes in memory and the module kv.
 //!
 //! There is no handshake here. `connect_as` hands the gateway the [`Caller`] that a handshake would have proven.
+//!
+//! `creation` and `create_with` take a *creation key*, with which a client can repeat the creation of a session, and a
+//! timeout, where 0 means the default. The first argument of `call` is the number of the command in its session.
 
 use std::time::Duration;
 
@@ -40,7 +43,7 @@ async fn session_belongs_to_the_client_that_created_it() {
     billing.resume(&credentials).await;
 }
 
-/// The role `backup` has a key only to find the nodes.
+/// A client with the role `backup` may connect, to find the nodes. It may send neither commands nor queries.
 #[tokio::test(start_paused = true)]
 async fn client_without_rights_gets_no_session() {
     let cluster = Cluster::start().await;
@@ -84,7 +87,7 @@ async fn client_without_a_right_is_refused() {
     assert_eq!(query(&mut writer, LINEARIZABLE).await, Outcome::Forbidden);
 }
 
-/// Modules give work to sessions with capabilities.
+/// A module gives jobs to sessions that declare a capability, and their client must report the results with commands.
 #[tokio::test(start_paused = true)]
 async fn session_with_capabilities_needs_the_right_to_send_commands() {
     let cluster = Cluster::start().await;
@@ -114,14 +117,14 @@ async fn session_with_capabilities_needs_the_right_to_send_commands() {
     assert!(is_refused(&answer), "{answer:?}");
 }
 
-/// A follower admits clients of the HTTP API by the list that it has applied, which may be out of date. It then
+/// A follower admits HTTP clients by its copy of the replicated list of clients, which may be out of date. It then
 /// acts for them at the leader, so the leader must check the key again.
 #[tokio::test(start_paused = true)]
 async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     let cluster = Cluster::start().await;
     cluster.make_leader(1).await;
 
-    // Connects as a node that acts for the client `billing`, which has used the key with this number.
+    // The client `billing` has two keys, 1 and 2. This connects as a node that has admitted it with one of them.
     let connect = async |key| {
         let node = cluster.connect_as(Caller::node()).await;
         for message in (ActingFor { name: "billing".to_owned(), key: Some([key; 32]) }).messages() {
@@ -134,7 +137,7 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     let mut calls = connect(1).await;
     assert!(matches!(query(&mut calls, LINEARIZABLE).await, Outcome::Success { .. }));
 
-    // Revoke key 1 after an idle time. Its open connections lose their access at once.
+    // Revoke key 1 after five idle seconds. The revocation must get the current time, not that of the last command.
     sleep(Duration::from_secs(5)).await;
     let leader = &cluster.hosts[&1].group;
     let time_us = || quorate_core::query::meta(&*leader.state().view()).unwrap().time_us;
@@ -145,6 +148,8 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
         time_us() > before_us + 4_000_000,
         "a restore to an earlier time would include the change"
     );
+
+    // The open connections with that key lose their access at once.
     assert_eq!(stream.frame().await, None);
     assert_eq!(query(&mut calls, LINEARIZABLE).await, Outcome::Forbidden);
 
@@ -160,8 +165,9 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
             rejection(revoked.ask(creation([9; 16], 0, &[])).await),
             RejectReason::InvalidCapabilities
         );
+        // `count` is a command with an idempotency key, which needs no session.
         assert_eq!(call(&mut revoked, count(1, b"a")).await, Outcome::Forbidden);
-        // The second key of the name goes on with the session.
+        // With its key 2, `billing` can still continue the session.
         connect(2).await.resume(&credentials).await;
     }
 }

@@ -29,6 +29,7 @@ const INCOMPATIBLE_BYTES: u32 = 16;
 async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationRequest) {
     let cluster = Cluster::start_with(|_, setup| setup.use_tally()).await;
     let (client, _) = cluster.create_session().await;
+    // Version 1 with state version 1, like the active module. The padding gives it a different hash.
     let code = Tally { value_bytes: Some(value_bytes), padding: 10, ..Tally::new(1, 1) }.wasm();
     let activation = request(hash_of(&code));
     at_leader(&cluster).await.upload(code).await.unwrap();
@@ -59,6 +60,8 @@ async fn hold_keeps_commands_behind_its_operation_and_ends_by_itself() {
     let host = leader(&cluster).await;
     let gateway = host.group.gateway();
     let remove = Operation::RemoveModule { hash: activation.hash };
+    // A client sends a command during the hold. If the operation comes in time, it gets the next log index, ahead of
+    // that command. Otherwise it is refused. The command succeeds in both cases.
     for (request, seconds, ends_in_time) in [(1, 1, true), (2, 11, false)] {
         let hold = gateway.hold().await.unwrap();
         let last_entry = host.last_entry();
@@ -110,12 +113,13 @@ async fn skipped_check_lets_the_activation_through() {
     let (cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     client.call(1, b"a".to_vec()).await;
     let manager = at_leader(&cluster).await;
+    // With `false`, the check leaves out the data, and the leader remembers that.
     assert_eq!(manager.check(&activation, false, &[]).await.unwrap().data, None);
     manager.check_and_activate(&activation, &[]).await.unwrap();
 }
 
-/// Deploys version 2, while a client writes a value that it cannot read, and the leader may die. All this happens at
-/// random times. Returns true if version 2 has become active.
+/// Deploys version 2, while a client writes a value that this version cannot read, and the leader may die. All this
+/// happens at random times. Returns true if version 2 has become active.
 async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
     let mut random = ChaCha12Rng::seed_from_u64(seed);
     let write_after = Duration::from_millis(random.next_u64() % 100);
@@ -162,7 +166,9 @@ async fn no_unchecked_write_precedes_an_activation() {
     const RACES: u64 = 60;
     let mut activations = 0;
     for seed in 0..RACES {
-        activations += u64::from(race_of_a_write_and_a_deployment(seed).await);
+        if race_of_a_write_and_a_deployment(seed).await {
+            activations += 1;
+        }
     }
     // Both orders must have occurred, or the races have shown nothing.
     assert!((1..RACES).contains(&activations), "{activations} activations have won the race");

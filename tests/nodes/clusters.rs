@@ -1,4 +1,8 @@
-//! Leader changes, network failures, and new clusters.
+//! Tests leader changes, network failures, and the forming of new clusters.
+//!
+//! Three nodes run in memory with the module kv, and time is virtual. The first argument of `call` and `command` is the
+//! number of the command in its session. `create_with` and `creation` take an arbitrary creation key, and the session
+//! timeout in milliseconds, where 0 means the default.
 
 use crate::memory;
 
@@ -71,7 +75,8 @@ async fn slow_disks_do_not_prevent_an_election() {
     elected.await.expect("there is a new leader within 30 s");
 }
 
-/// A new leader starts its clock at the time of the last entry.
+/// A new leader starts its clock at the time of the last entry, so that time must not get old. In an idle cluster, the
+/// entries of the consistency check advance it.
 #[tokio::test(start_paused = true)]
 async fn time_goes_on_without_commands() {
     let cluster = Cluster::start_with(|_, setup| {
@@ -119,6 +124,7 @@ async fn snapshot_is_sent_once_although_responses_are_lost() {
     let mut cluster = start_with_short_log().await;
     let (mut client, _) = cluster.create_session().await;
     let (follower, disk) = stop_until_it_needs_a_snapshot(&mut cluster, &mut client).await;
+    // One chunk arrives twice, and the leader does not learn that the snapshot was installed.
     cluster.network.repeat_call(Kind::SnapshotChunk);
     cluster.network.lose_response(Kind::SnapshotInstall);
     let begun = cluster.network.calls(Kind::SnapshotBegin);
@@ -126,7 +132,7 @@ async fn snapshot_is_sent_once_although_responses_are_lost() {
     cluster.wait_until_equal().await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(cluster.network.calls(Kind::SnapshotInstall), 1);
-    // The second one learns that the snapshot is installed.
+    // The leader begins a second transfer, but learns from the answer that the snapshot is already installed.
     assert_eq!(cluster.network.calls(Kind::SnapshotBegin), begun + 2);
 }
 
@@ -162,12 +168,15 @@ async fn follower_names_the_leader() {
     // The client can wait here for the next leader.
     cluster.stop_node(leader).await;
     let next = Some(NodeId(cluster.leader().await));
-    while !matches!(client.topology_change().await, ServerMessage::TopologyChanged { leader, .. } if leader == next)
-    {
+    loop {
+        let change = client.topology_change().await;
+        if matches!(change, ServerMessage::TopologyChanged { leader, .. } if leader == next) {
+            break;
+        }
     }
 }
 
-/// The client would wait in vain: this node does not hear of another leader.
+/// An isolated node would never learn of a new leader, so it must not let the client wait for one.
 #[tokio::test(start_paused = true)]
 async fn leader_without_a_majority_sends_new_clients_away() {
     let cluster = Cluster::start().await;
@@ -193,7 +202,7 @@ async fn leader_without_a_majority_answers_no_query() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     client.send(ClientMessage::KeepAlive { timestamp: 1 }).await;
     client.send(linearizable_query(1, get("a"))).await;
-    // The node may also send nothing for a long time.
+    // The node may refuse the query, close the connection, or stay silent. It must answer neither message.
     let received = tokio::time::timeout(Duration::from_secs(30), client.frame()).await;
     if let Ok(Some(frame)) = received {
         let message = ServerMessage::decode(&frame).unwrap();
@@ -216,7 +225,7 @@ async fn time_without_a_majority_does_not_expire_sessions() {
     let leader = cluster.leader().await;
     let term = || cluster.hosts[&leader].group.consensus().status().term;
     let before = term();
-    // Otherwise a follower could be faster than the first heartbeat.
+    // Prevent elections. Otherwise a follower could start one before the first heartbeat after the outage.
     cluster.network.lose_calls(Some(Kind::PreVote));
     for node in 1..=NODES {
         cluster.network.isolate(node);
@@ -352,7 +361,7 @@ async fn nodes_with_different_peers_form_no_cluster() {
 #[tokio::test(start_paused = true)]
 async fn node_with_an_emptied_directory_does_not_take_part() {
     let mut cluster = Cluster::start().await;
-    // Node 1 forms new clusters.
+    // Empty node 1, because that is the node that would form a new cluster.
     cluster.stop_node(1).await;
     cluster.start_node(1, MemoryDisk::new()).await;
     let (mut client, _) = cluster.create_session().await;
@@ -360,7 +369,8 @@ async fn node_with_an_emptied_directory_does_not_take_part() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     let emptied = &cluster.hosts[&1];
     assert_eq!(emptied.group.local_node().cluster(), NO_CLUSTER);
-    assert_eq!(emptied.state().0, 0);
+    let (applied_index, _) = emptied.state();
+    assert_eq!(applied_index, 0);
     assert_ne!(cluster.leader().await, 1);
 }
 
@@ -378,12 +388,13 @@ async fn leader_with_a_failed_disk_acknowledges_nothing() {
     let followers = cluster.hosts.iter().filter(|(node, _)| **node != leader);
     let slow = Duration::from_millis(50);
     followers.for_each(|(_, host)| host.driver.slow_disk(slow..=slow));
+    // The next write to the leader's disk fails.
     cluster.hosts[&leader].disk.arm(Some(Fault::Change(0)));
     client.command(2, set("a", "2")).await;
     let fault = cluster.hosts[&leader].group.failure().wait().await;
     assert!(fault.message.contains("raft.redb"), "{fault}");
 
-    // The failed node still runs.
+    // The failed node keeps running, but `cluster.leader` must not find it.
     let failed = cluster.hosts.remove(&leader).unwrap();
     let next = cluster.leader().await;
     assert!(!client.arrived().iter().any(is_success));
@@ -417,7 +428,7 @@ async fn deposed_leader_drops_uncommitted_entries_and_can_lead_again() {
     cluster.make_leader(old).await;
     let mut client = cluster.hosts[&old].resume(&credentials).await;
     assert_eq!(client.call(3, get("a")).await, value("kept"));
-    // More commands than the number of entries that a leader proposes at once.
+    // A leader has at most four entries under way. The dropped ones must not count, or these commands would hang.
     for request in 4..=20 {
         client.command(request, set("a", &request.to_string())).await;
     }
@@ -427,7 +438,7 @@ async fn deposed_leader_drops_uncommitted_entries_and_can_lead_again() {
     cluster.wait_until_equal().await;
 }
 
-/// A new leader may not have applied all acknowledged commands.
+/// Until a majority has its first entry, a new leader may not have applied all acknowledged commands.
 #[tokio::test(start_paused = true)]
 async fn new_leader_serves_only_after_a_majority_has_confirmed_it() {
     let cluster = Cluster::start().await;
@@ -437,11 +448,14 @@ async fn new_leader_serves_only_after_a_majority_has_confirmed_it() {
     }
     cluster.network.isolate(old);
     let others = || cluster.hosts.iter().filter(|(node, _)| **node != old);
+    // For 30 s, count how often another node leads. Its appends are lost, so it must never serve.
     let mut led = 0;
     for _ in 0..3000 {
         tokio::time::sleep(Duration::from_millis(10)).await;
         for (_, host) in others() {
-            led += u32::from(host.group.consensus().leadership().is_leader);
+            if host.group.consensus().leadership().is_leader {
+                led += 1;
+            }
             assert!(!host.is_serving());
         }
     }
@@ -489,6 +503,7 @@ async fn leader_proposes_four_entries_at_once() {
         client.command(request, set("a", &value)).await;
     }
     wait_until("four entries are proposed", || host.metrics.proposals_pending.get() == 4).await;
+    // The gateway has now seen all twelve commands.
     client.settle().await;
     assert_eq!(host.metrics.proposals_pending.get(), 4);
 }

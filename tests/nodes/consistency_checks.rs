@@ -1,4 +1,8 @@
-//! Nodes compare their data. A node whose file differs from a majority stops.
+//! Tests the *consistency check*, in which the nodes compare their stored data, one range of keys at a time. A node
+//! whose data differs from that of a majority stops.
+//!
+//! Three nodes run in memory with the module kv, and time is virtual. The first argument of `call` is the number of the
+//! command in its session.
 
 use crate::memory;
 
@@ -11,8 +15,11 @@ use quorate_node::StartError;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_storage::disk::Disk;
 
-/// A node with the failpoint stores a wrong value for this key.
-const TEXT: &str = "poisoned";
+/// After [`break_disk`], a node stores a wrong value for this key.
+const POISONED_KEY: &str = "poisoned";
+
+/// With ranges of this size, each check covers all data.
+const ALL_DATA_BYTES: usize = 64 << 20;
 
 /// Starts nodes that compare ranges of about `consistency_check_bytes`.
 async fn start(consistency_check_bytes: usize) -> Cluster {
@@ -23,11 +30,11 @@ async fn start(consistency_check_bytes: usize) -> Cluster {
     .await
 }
 
-/// Restarts a node with the failpoint.
+/// Restarts a node with a failpoint that makes it store a wrong value for [`POISONED_KEY`], with a matching checksum.
 async fn break_disk(cluster: &mut Cluster, node: u64) {
     let disk = cluster.stop_node(node).await;
     let started = cluster.try_start_node(node, disk, |setup| {
-        setup.settings.tuning.state.wrong_value_at = Some(TEXT.as_bytes().to_vec());
+        setup.settings.tuning.state.wrong_value_at = Some(POISONED_KEY.as_bytes().to_vec());
     });
     started.await.unwrap();
 }
@@ -38,22 +45,24 @@ fn status(cluster: &Cluster, node: u64) -> ConsistencyStatus {
 }
 
 async fn node_with_a_wrong_value_stops(is_leader: bool) {
-    let mut cluster = start(64 << 20).await;
+    let mut cluster = start(ALL_DATA_BYTES).await;
     let leader = cluster.leader().await;
+    // The node after the leader.
     let broken = 1 + leader % NODES;
     break_disk(&mut cluster, broken).await;
     if is_leader {
         cluster.make_leader(broken).await;
     }
     let (mut client, credentials) = cluster.create_session().await;
-    assert_eq!(client.call(1, set(TEXT, "value")).await, done());
+    assert_eq!(client.call(1, set(POISONED_KEY, "value")).await, done());
     let metrics = Arc::clone(&cluster.hosts[&broken].metrics);
+    // `fail_node` waits until the node stops by itself.
     let (fault, disk) = cluster.fail_node(broken).await;
     assert!(fault.message.contains("a majority"), "{fault}");
     assert_eq!(metrics.state_hash_mismatch.get(), 1);
 
     let mut client = cluster.resume(&credentials).await;
-    assert_eq!(client.call(2, get(TEXT)).await, value("value"));
+    assert_eq!(client.call(2, get(POISONED_KEY)).await, value("value"));
     tokio::time::sleep(Duration::from_secs(600)).await;
     for (id, host) in &cluster.hosts {
         assert_eq!(host.metrics.state_hash_mismatch.get(), 0);
@@ -82,15 +91,16 @@ async fn leader_with_a_wrong_value_stops() {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
-    let mut cluster = start(64 << 20).await;
+    let mut cluster = start(ALL_DATA_BYTES).await;
     let leader = cluster.leader().await;
+    // The two followers.
     let (broken, missing) = (1 + leader % NODES, 1 + (leader + 1) % NODES);
     break_disk(&mut cluster, broken).await;
     let (mut client, credentials) = cluster.create_session().await;
     assert_eq!(client.call(1, set("sound", "value")).await, done());
     let disk = cluster.stop_node(missing).await;
     let mut client = cluster.resume(&credentials).await;
-    assert_eq!(client.call(2, set(TEXT, "value")).await, done());
+    assert_eq!(client.call(2, set(POISONED_KEY, "value")).await, done());
     wait_until("both nodes notice the difference", || {
         let is_undecided =
             |node| matches!(status(&cluster, node), ConsistencyStatus::Undecided { .. });
@@ -103,10 +113,11 @@ async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
     assert!(!serves());
     assert!(!cluster.hosts.values().any(Host::has_failed));
 
+    // The third node returns, and agrees with the sound one. So the broken node stops.
     cluster.start_node(missing, disk).await;
     cluster.fail_node(broken).await;
     let mut client = cluster.resume(&credentials).await;
-    assert_eq!(client.call(3, get(TEXT)).await, value("value"));
+    assert_eq!(client.call(3, get(POISONED_KEY)).await, value("value"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,6 +129,7 @@ async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
         let set = set(&format!("key-{key:02}"), &"v".repeat(100));
         assert_eq!(client.call(1 + key, set).await, done());
     }
+    // Returns the key at which the range of the last check has ended.
     let end = |node: u64| {
         let view = cluster.hosts[&node].group.state().view();
         query::consistency_check_end(&*view).unwrap()
@@ -134,7 +146,7 @@ async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
         }
         tokio::time::sleep(Duration::from_secs(5)).await;
     }
-    // The last range has an empty end.
+    // A *pass* checks all keys once. Its last range has an empty end.
     let passes = ends.iter().filter(|end| end.is_empty()).count();
     assert!(passes >= 3, "{ends:02x?}");
     assert!(ends.len() > 3 * passes, "a pass has several ranges: {ends:02x?}");

@@ -1,4 +1,7 @@
-//! A leader that loses power while it activates a module.
+//! Tests that an activation of a module takes effect once, even if the leader loses power during it.
+//!
+//! Three nodes in memory run tally, a module that counts the names that it gets as commands. `Tally::new(1, 1)` is its
+//! version 1 with state version 1. `success(version, count)` is its response.
 
 use crate::memory;
 use crate::modules;
@@ -37,6 +40,7 @@ impl Moment {
         }
     }
 
+    /// Waits until the activation of `module` has reached this moment.
     async fn wait(self, cluster: &Cluster, leader: NodeId, module: ModuleHash) {
         let host = &cluster.hosts[&leader];
         let others = || cluster.hosts.iter().filter(|(node, _)| **node != leader);
@@ -71,6 +75,7 @@ async fn lose_power_during(cluster: &mut Cluster, request: &ActivationRequest, m
         result = manager.activate(request) => panic!("the leader returned {result:?}"),
     }
     let disk = cluster.kill_node(leader).await;
+    // The choice 0 drops each write that was not synced.
     disk.lose_power(&mut |_| 0);
     for host in cluster.hosts.values() {
         host.driver.slow_disk(Duration::ZERO..=Duration::ZERO);
@@ -96,6 +101,7 @@ async fn interrupted_activation_takes_effect_once(moment: Moment) {
     cluster.wait_until_equal().await;
     lose_power_during(&mut cluster, &request, moment).await;
 
+    // The operator repeats the activation, and the client repeats its command 1.
     let repeated = at_leader(&cluster).await.activate(&request).await.unwrap();
     if moment == Moment::AfterCommit {
         assert_eq!(repeated.outcome, ActivationOutcome::AlreadyActive);

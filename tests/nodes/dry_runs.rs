@@ -1,4 +1,14 @@
-//! Dry runs of a deployment, on a copy of the leader's data.
+//! Tests dry runs, which try a new module on a copy of the leader's data, and compare its responses with those of the
+//! active module.
+//!
+//! A dry run *replays* the commands since the last flush from the log (`commands` in the report). It *repeats* a sample
+//! of older ones on the newest data (`repeated`). `was` is the response of the active module, and `would` is that of
+//! the new one.
+//!
+//! The module is tally (`tests/src/tally.rs`): a command is a name, and the response is the module's version and how
+//! often it has counted that name. `Tally::new` takes the version and the state version, which is the version of the
+//! data's format. `counted(6, 1)` is the response of version 6 for a count of 1. `Tally::second()` is version 2, which
+//! migrates from state version 1.
 
 use crate::keyed_commands::{call, count};
 use crate::memory;
@@ -7,16 +17,18 @@ use crate::modules::{at_leader, leader};
 use std::sync::Arc;
 use std::time::Duration;
 
-use memory::{ClientConnection, Cluster, ModuleFaults};
+use memory::{ClientConnection, Cluster, ModuleFaults, linearizable_query};
 use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
 use quorate_core::stored_modules::hash_of;
 use quorate_node::modules::ModuleManager;
-use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
 use quorate_tests::tally::{PANICS, Tally, counted};
 
+/// Time limit for the check that the new module can decode the stored data.
 pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
 
-/// Starts a cluster with the module tally. Then counts `names`, which nodes do not flush.
+/// Starts a cluster with the module tally, which flushes only on request. Flushes once, and then sends a command for
+/// each of the `names`.
 async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientConnection) {
     let faults = Arc::clone(faults);
     let cluster = Cluster::start_with(move |_, setup| {
@@ -37,6 +49,12 @@ async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientCo
     (cluster, client)
 }
 
+/// Returns a module with the same code, which the cluster takes for a new one.
+fn with_other_hash(module: Tally) -> Tally {
+    Tally { padding: 10, ..module }
+}
+
+/// Runs a dry run without an argument for the migration.
 async fn dry_run(manager: &ModuleManager, module: &Tally) -> DryRunReport {
     manager.dry_run(module.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap()
 }
@@ -55,6 +73,7 @@ async fn dry_run_migrates_a_copy_and_proposes_nothing() {
     assert_eq!((migration.keys_written, migration.keys_deleted), (3, 3));
     assert!(migration.keys_read >= 3 && migration.fuel > 0, "{migration:?}");
     assert_eq!((migration.keys_before, migration.keys_after), (Some(3), Some(3)));
+    // Three keys of 3 bytes, with values of 8 bytes.
     assert_eq!(migration.bytes_before, Some(3 * (3 + 8)));
     assert_eq!(migration.bytes_after, migration.bytes_before);
     assert_eq!((host.last_entry(), host.state()), before);
@@ -78,8 +97,7 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     assert_eq!(shown.was, hex::encode(counted(1, 1)));
     assert_eq!(shown.would, hex::encode(counted(6, 1)));
 
-    // A module with the same code, but another hash.
-    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let same = with_other_hash(Tally::new(1, 1));
     let report = dry_run(manager, &same).await;
     assert_eq!(report.transition, Transition::Unchanged);
     let replay = report.replay.unwrap();
@@ -93,6 +111,7 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     assert_eq!((replay.repeated, replay.differing), (30, 0));
     let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.repeated, replay.differing), (30, 30));
+    // The newest data has counted each name ten times.
     assert_eq!(replay.differences[0].was, hex::encode(counted(1, 11)));
     client.call(31, b"name-0".to_vec()).await;
     let replay = dry_run(manager, &same).await.replay.unwrap();
@@ -107,7 +126,8 @@ async fn dry_run_compares_commands_with_an_idempotency_key() {
     }
     let host = leader(&cluster).await;
     let manager = host.group.modules();
-    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let same = with_other_hash(Tally::new(1, 1));
+    // The three commands are replayed before the flush, and repeated after it.
     for (commands, repeated) in [(3, 0), (0, 3)] {
         for (module, differing) in [(&same, 0), (&Tally::new(6, 1), 3)] {
             let replay = dry_run(manager, module).await.replay.unwrap();
@@ -121,7 +141,7 @@ async fn dry_run_compares_commands_with_an_idempotency_key() {
 #[tokio::test(start_paused = true)]
 async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
     let (cluster, mut client) = start(&[], &Arc::default()).await;
-    // The sum of the first 32 bytes of the input.
+    // A command adds the sum of the first 32 bytes of its input, which hold the time, the index and the seed.
     let step = "(i64.add
         (i64.add (i64.load (i32.const 65536)) (i64.load (i32.const 65544)))
         (i64.add (i64.load (i32.const 65552)) (i64.load (i32.const 65560))))";
@@ -135,9 +155,10 @@ async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
     assert!(matches!(call(&mut client, keyed).await, Outcome::Success { .. }));
     let host = leader(&cluster).await;
     let manager = host.group.modules();
-    // At first, the module is newer than the last flush, so the commands cannot be replayed there.
+    // In the first round, the last flush is older than the module, so the replay is incomplete. Both rounds repeat the
+    // two commands.
     for is_complete in [false, true] {
-        let same = Tally { padding: 10, ..module.clone() };
+        let same = with_other_hash(module.clone());
         for (module, differing) in [(&same, 0), (&Tally::new(1, 1), 2)] {
             let replay = dry_run(manager, module).await.replay.unwrap();
             let found = (replay.complete, replay.repeated, replay.differing);
@@ -150,23 +171,23 @@ async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
 #[tokio::test(start_paused = true)]
 async fn dry_run_compares_the_answers_to_recent_queries() {
     let (cluster, mut client) = start(&[], &Arc::default()).await;
-    let (consistency, payload) = (Consistency::Linearizable, b"a".to_vec());
-    client.send(ClientMessage::Query { correlation: 1, consistency, payload }).await;
+    client.send(linearizable_query(1, b"a".to_vec())).await;
     assert!(matches!(client.next().await, ServerMessage::QueryResponse { .. }));
     let manager = at_leader(&cluster).await;
     let replay = dry_run(&manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.queries, replay.differing), (1, 1), "{replay:?}");
     let shown = &replay.differences[0];
+    // `to` is the query to which the answers belong.
     assert_eq!(shown.to, hex::encode(b"a"));
     assert_eq!(shown.was, hex::encode(counted(1, 0)));
     assert_eq!(shown.would, hex::encode(counted(6, 0)));
 
-    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let same = with_other_hash(Tally::new(1, 1));
     let replay = dry_run(&manager, &same).await.replay.unwrap();
     assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
 }
 
-/// For example, the nodes applied the entry with another build.
+/// This happens, for example, if the nodes have applied the entry with a different build.
 #[tokio::test(start_paused = true)]
 async fn dry_run_names_the_entry_whose_result_it_cannot_reproduce() {
     let faults = Arc::default();
@@ -209,6 +230,8 @@ async fn dry_run_reports_a_failed_migration() {
 async fn dry_run_fails_like_a_deployment() {
     let (cluster, _client) = start(&["a"], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
+
+    // A module with a different name is refused, unless it may delete the data.
     let other = Tally { name: "other", ..Tally::new(9, 1) };
     let error =
         manager.dry_run(other.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
@@ -218,6 +241,8 @@ async fn dry_run_fails_like_a_deployment() {
     assert_eq!(report.transition, Transition::Reinstall);
     let migration = report.migration.unwrap();
     assert_eq!((migration.keys_before, migration.keys_after), (Some(1), Some(0)));
+
+    // A module without a migration is refused, and so is a file that is not WebAssembly.
     let other_state = Tally::new(3, 3).wasm();
     let error =
         manager.dry_run(other_state.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
@@ -225,8 +250,11 @@ async fn dry_run_fails_like_a_deployment() {
     let error =
         manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "module-rejected");
+
+    // The active module is no error.
     let active = dry_run(&manager, &Tally::new(1, 1)).await;
     assert_eq!((&active.transition, active.migration), (&Transition::None, None));
+
     let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
     let manager = follower.group.modules();
     let error = manager.dry_run(other_state, Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
@@ -239,7 +267,8 @@ async fn dry_run_reveals_data_that_a_migration_loses() {
     let host = leader(&cluster).await;
     host.group.state().flush_memtable().await.unwrap();
     client.call(2, b"a".to_vec()).await;
-    // The module returns version 1, so that only the count can differ.
+    // The migration ends by deleting the key that it has just written, which is at address 4104. The responses have
+    // version 1, so that only the count can differ.
     let forgetful = Tally {
         version: 1,
         migrate: "(call $delete (i32.const 4104) (i32.load (i32.const 4096)))",
@@ -251,12 +280,13 @@ async fn dry_run_reveals_data_that_a_migration_loses() {
     assert_eq!(replay.differences[0].would, hex::encode(counted(1, 1)));
 }
 
-/// The replay does not read the values, so it cannot find this.
+/// The stored values have 8 bytes. The data check of the new module accepts only values of `value_bytes`. Its commands
+/// ignore that number, so the replay alone would not notice a problem.
 #[tokio::test(start_paused = true)]
 async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
     let (cluster, _client) = start(&["a", "b", "a"], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
-    let with_check = |value_bytes| Tally { value_bytes, padding: 10, ..Tally::new(1, 1) };
+    let with_check = |value_bytes| with_other_hash(Tally { value_bytes, ..Tally::new(1, 1) });
     let report = dry_run(&manager, &with_check(Some(16))).await;
     assert_eq!(report.transition, Transition::Unchanged);
     assert_eq!(report.replay.map(|replay| replay.differing), Some(0));
@@ -266,11 +296,11 @@ async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
 
     let check = dry_run(&manager, &with_check(Some(8))).await.data_check.unwrap();
     assert_eq!((check.values, check.complete, check.error), (2, true, None));
-    // A module may leave out the function.
+    // A module need not have a data check.
     assert_eq!(dry_run(&manager, &with_check(None)).await.data_check, None);
     // The new module gets the migrated data.
-    let check = dry_run(&manager, &Tally { value_bytes: Some(8), ..Tally::second() }).await;
-    assert_eq!(check.data_check.map(|check| (check.values, check.complete)), Some((2, true)));
+    let report = dry_run(&manager, &Tally { value_bytes: Some(8), ..Tally::second() }).await;
+    assert_eq!(report.data_check.map(|check| (check.values, check.complete)), Some((2, true)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! Tests fast failover: a killed leader is replaced at once, and a healthy one is never deposed by mistake.
 //!
 //! When a leader's process ends, its port refuses connections. The followers notice that, ask each other with the call
-//! `LeaderLoss`, and elect a successor without waiting for the leader's lease of 1 s. A firewall looks the same to a single
-//! follower, and must not cause an election. The nodes are in memory, and time is virtual.
+//! `LeaderLoss`, and elect a successor without waiting for the leader's lease of 1 s. A firewall looks the same to a
+//! single follower, and must not cause an election. The nodes are in memory, and time is virtual.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn start(voters: u64) -> Cluster {
     }
     cluster.wait_for_members(&Vec::from_iter(1..=voters)).await;
     cluster.make_leader(1).await;
-    // A leader opens a stream only if it has something to send.
+    // A leader opens its streams of appends only if it has something to send, so write some entries.
     let mut client = cluster.connect().await;
     client.create().await;
     client.send(ClientMessage::CloseSession).await;
@@ -88,6 +88,7 @@ async fn follower_with_the_longer_log_replaces_a_killed_leader_at_once() {
     }
 }
 
+/// A drained node is one that an operator keeps from leading.
 #[tokio::test(start_paused = true)]
 async fn drained_follower_does_not_replace_a_killed_leader() {
     let mut cluster = start(3).await;
@@ -96,7 +97,8 @@ async fn drained_follower_does_not_replace_a_killed_leader() {
     assert!(next == 3 && took < AT_ONCE, "node {next} after {took:?}");
 }
 
-/// Release 0.1.2 refuses the call `LeaderLoss`. Its nodes are still faster than the election timeout of at least 1.75 s.
+/// Nodes of release 0.1.2 refuse the call `LeaderLoss`, which losing these calls imitates. The followers then
+/// start an election when the lease ends. That is still before the election timeout of at least 1.75 s.
 #[tokio::test(start_paused = true)]
 async fn older_nodes_replace_a_killed_leader_after_its_lease() {
     let mut cluster = start(3).await;
@@ -105,16 +107,16 @@ async fn older_nodes_replace_a_killed_leader_after_its_lease() {
     assert!(took > AT_ONCE && took < Duration::from_millis(1500), "{took:?}");
 }
 
-/// With slow disks, a vote takes longer than the next voter in line waits for its turn. That voter must not start a
-/// second election.
+/// After the lease, the voters become candidates one after the other, a heartbeat interval apart. With slow disks, the
+/// first election takes longer than that. The next voter must not start a second one.
 #[tokio::test(start_paused = true)]
 async fn slow_disks_need_one_election_after_a_kill() {
     for lost_calls in [None, Some(Kind::LeaderLoss)] {
         let mut cluster = start(5).await;
         cluster.network.lose_calls(lost_calls);
-        let sync = Duration::from_millis(150);
+        let sync_time = Duration::from_millis(150);
         for host in cluster.hosts.values() {
-            host.driver.slow_disk(sync..=sync);
+            host.driver.slow_disk(sync_time..=sync_time);
         }
         kill_leader(&mut cluster).await;
     }
@@ -125,8 +127,8 @@ async fn broken_connections_do_not_depose_a_leader_with_a_slow_disk() {
     let cluster = start(3).await;
     let term_before = term(&cluster);
     let (mut client, _) = cluster.create_session().await;
-    let sync = Duration::from_millis(500);
-    cluster.hosts[&1].driver.slow_disk(sync..=sync);
+    let sync_time = Duration::from_millis(500);
+    cluster.hosts[&1].driver.slow_disk(sync_time..=sync_time);
     for request in 1..=10 {
         cluster.network.break_connections(|_, _| true);
         assert_eq!(client.call(request, set("a", "1")).await, done());
@@ -134,11 +136,13 @@ async fn broken_connections_do_not_depose_a_leader_with_a_slow_disk() {
     assert_leader_stays(&cluster, term_before).await;
 }
 
-/// Each follower gets its turn, so an earlier suspicion must not count later.
+/// Every follower loses the leader at some time, but never a majority at once. These losses must not add up.
 #[tokio::test(start_paused = true)]
 async fn firewall_of_a_minority_does_not_depose_the_leader() {
-    // The size of the cluster, and the groups of followers that are cut off from the leader, one group at a time.
-    for (voters, minorities) in [(3, [&[2][..], &[3]]), (5, [&[2, 3][..], &[4, 5]])] {
+    // The groups of followers that are cut off from the leader, one group at a time.
+    let minorities_of_three: [&[u64]; 2] = [&[2], &[3]];
+    let minorities_of_five: [&[u64]; 2] = [&[2, 3], &[4, 5]];
+    for (voters, minorities) in [(3, minorities_of_three), (5, minorities_of_five)] {
         let cluster = start(voters).await;
         let term_before = term(&cluster);
         for minority in minorities {
@@ -156,6 +160,7 @@ async fn firewall_of_a_minority_does_not_depose_the_leader() {
 async fn leader_with_a_closed_port_stays_while_its_entries_reach_a_majority() {
     let cluster = start(3).await;
     let term_before = term(&cluster);
+    // No follower can connect to the leader. The leader still reaches node 3, and these two are a majority.
     for (from, to) in [(2, 1), (3, 1), (1, 2)] {
         cluster.network.refuse(from, to);
     }
@@ -180,7 +185,8 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
     const TIMEOUT_MS: u32 = 3_000;
     let cluster = start(3).await;
     let mut client = cluster.connect().await;
-    client.create_with([1; 16], TIMEOUT_MS).await;
+    let nonce = [1; 16];
+    client.create_with(nonce, TIMEOUT_MS).await;
     cluster.wait_until_equal().await;
 
     // The followers think that node 1 is dead, and elect node 2 while the lease of node 1 still runs.
@@ -204,7 +210,8 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_serves_if_a_round_trip_is_longer_than_the_interval_of_heartbeats() {
-    let cluster = Cluster::start_with_latency(0, |_, _| ()).await;
+    let seed = 0;
+    let cluster = Cluster::start_with_latency(seed, |_, _| ()).await;
     let (mut client, _) = cluster.create_session().await;
     cluster.network.set_link_faults(LinkFaults { delay_ms: (125, 125), ..LinkFaults::default() });
     for number in 1..=3 {

@@ -1,6 +1,13 @@
 //! Nodes that fail. A failed node transfers its leadership and stops. After a restart, it takes
 //! part again. If a node panics at an operation, an operator must skip the operation on the stopped
 //! node.
+//!
+//! An operation is one of the items in a log entry, such as a command. A [`Poison`] names the one that panics.
+//!
+//! `fail_node` causes no failure: it waits for one, and then stops the node.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! `create_with` takes a creation key, which makes a repeat return the same session, and a timeout in milliseconds.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use crate::memory;
@@ -21,6 +28,9 @@ use quorate_protocol::v2::Outcome;
 use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 use quorate_storage::skips::Skips;
+
+/// A value of `log_keep_bytes` that no test reaches.
+const KEEP_WHOLE_LOG: u64 = 1 << 30;
 
 /// The module faults of each node. They survive a restart.
 type FaultsByNode = BTreeMap<u64, Arc<ModuleFaults>>;
@@ -49,14 +59,20 @@ async fn start_error(disk: &MemoryDisk, faults: &Arc<ModuleFaults>) -> StartErro
 
 /// Closes the files of a killed node. All writes are kept.
 fn close_files(disk: &MemoryDisk) {
+    // The choice 1 keeps a write that was not synced.
     disk.lose_power(&mut |_| 1);
 }
 
 /// Makes all nodes panic at commands with the text `poison`.
-fn poison(faults: &FaultsByNode) {
+fn panic_at_poison(faults: &FaultsByNode) {
     for faults in faults.values() {
         *faults.panic_text.lock().unwrap() = Some(b"poison");
     }
+}
+
+/// Makes a node fail at its next command, as if it had no memory for an instance of the module.
+fn fail_at_next_command(faults: &ModuleFaults) {
+    faults.instance_faults.store(1, Ordering::Relaxed);
 }
 
 fn skipped() -> Outcome {
@@ -65,12 +81,12 @@ fn skipped() -> Outcome {
 
 #[tokio::test(start_paused = true)]
 async fn failed_leader_transfers_leadership_and_takes_part_after_a_restart() {
-    let (mut cluster, faults) = start(1 << 30).await;
+    let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
     let leader = cluster.leader().await;
     let (mut client, credentials) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
 
-    faults[&leader].instance_faults.store(1, Ordering::Relaxed);
+    fail_at_next_command(&faults[&leader]);
     client.command(2, set("a", "2")).await;
     let (fault, disk) = cluster.fail_node(leader).await;
     assert!(fault.message.contains("out of memory"), "{fault}");
@@ -109,8 +125,9 @@ async fn node_that_cannot_compile_its_module_starts_once_it_can() {
 #[tokio::test(start_paused = true)]
 async fn failed_leader_transfers_leadership_to_the_follower_with_the_whole_log() {
     for offset in [1, 2] {
-        let (cluster, faults) = start(1 << 30).await;
+        let (cluster, faults) = start(KEEP_WHOLE_LOG).await;
         let leader = cluster.leader().await;
+        // The lagging follower is the first or the second node after the leader, in the circle 1, 2, 3.
         let behind = 1 + (leader - 1 + offset) % NODES;
         let next = (1..=NODES).find(|node| *node != leader && *node != behind);
         let next = cluster.hosts[&next.unwrap()].group.consensus();
@@ -119,7 +136,7 @@ async fn failed_leader_transfers_leadership_to_the_follower_with_the_whole_log()
         for request in 1..=5 {
             assert_eq!(client.call(request, set("a", "1")).await, done());
         }
-        faults[&leader].instance_faults.store(1, Ordering::Relaxed);
+        fail_at_next_command(&faults[&leader]);
         client.command(6, set("a", "2")).await;
         cluster.hosts[&leader].group.failure().wait().await;
         let failed_at = tokio::time::Instant::now();
@@ -134,6 +151,7 @@ async fn node_whose_disk_failed_continues_with_a_repaired_disk() {
     let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 600_000).await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
+    // The next write fails.
     host.disk.arm(Some(Fault::Change(0)));
     client.command(2, set("a", "2")).await;
     let (fault, disk) = host.fail().await;
@@ -146,10 +164,10 @@ async fn node_whose_disk_failed_continues_with_a_repaired_disk() {
     assert_eq!(client.call(3, get("a")).await, value("2"));
 }
 
-/// The followers store the commands, so nothing else would show the problem.
+/// The two followers are a majority, so commands are still committed. Only the leader can notice its hanging write.
 #[tokio::test(start_paused = true)]
 async fn leader_whose_disk_hangs_transfers_leadership() {
-    let (mut cluster, _) = start(1 << 30).await;
+    let (mut cluster, _) = start(KEEP_WHOLE_LOG).await;
     let leader = cluster.leader().await;
     let (client, credentials) = cluster.create_session().await;
     let hour = Duration::from_secs(3600);
@@ -165,10 +183,10 @@ async fn leader_whose_disk_hangs_transfers_leadership() {
 #[tokio::test(start_paused = true)]
 async fn failed_node_can_be_stopped_at_any_moment() {
     for moment_ms in [0, 20, 500, 1_500, 4_100] {
-        let (mut cluster, faults) = start(1 << 30).await;
+        let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
         let leader = cluster.leader().await;
         let (client, _) = cluster.create_session().await;
-        faults[&leader].instance_faults.store(1, Ordering::Relaxed);
+        fail_at_next_command(&faults[&leader]);
         client.command(1, set("a", "1")).await;
         let failed = cluster.hosts.remove(&leader).unwrap();
         failed.group.failure().wait().await;
@@ -185,9 +203,9 @@ async fn failed_node_can_be_stopped_at_any_moment() {
     }
 }
 
-/// Waits until all nodes have panicked at the same operation, and stops them.
-async fn fail_all(cluster: &mut Cluster) -> (Poison, BTreeMap<u64, MemoryDisk>) {
-    // The last node needs a majority to reach the operation.
+/// Waits until all nodes have panicked at the same operation, and stops them. Returns it, and their disks.
+async fn stop_after_panics(cluster: &mut Cluster) -> (Poison, BTreeMap<u64, MemoryDisk>) {
+    // Stop no node before all have failed. The last one needs the others to learn that the operation is committed.
     wait_until("all nodes fail", || cluster.hosts.values().all(Host::has_failed)).await;
     let mut poisons = Vec::new();
     let mut disks = BTreeMap::new();
@@ -205,6 +223,7 @@ async fn fail_all(cluster: &mut Cluster) -> (Poison, BTreeMap<u64, MemoryDisk>) 
     (poisons[0], disks)
 }
 
+/// Finds the operation at `position` in the log entry `index`, on the disk of a stopped node.
 async fn find(
     disk: &MemoryDisk,
     index: u64,
@@ -224,12 +243,12 @@ async fn skip(disk: &MemoryDisk, poison: Poison) {
 
 #[tokio::test(start_paused = true)]
 async fn operation_at_which_all_nodes_panic_can_be_skipped() {
-    let (mut cluster, faults) = start(1 << 30).await;
-    poison(&faults);
+    let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
+    panic_at_poison(&faults);
     let (mut client, credentials) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     client.command(2, set("a", "poison")).await;
-    let (poison, disks) = fail_all(&mut cluster).await;
+    let (poison, disks) = stop_after_panics(&mut cluster).await;
     for (node, disk) in disks {
         skip(&disk, poison).await;
         cluster.start_node(node, disk).await;
@@ -282,6 +301,7 @@ async fn unknown_operation_cannot_be_skipped() {
     let last = host.last_entry();
     let disk = host.switch_off().await;
     close_files(&disk);
+    // The entry has no operation at position 7.
     let error = find(&disk, last, 7).await.unwrap_err();
     assert!(matches!(error, SkipError::NoOperation { .. }), "{error}");
     let error = find(&disk, last + 100, 0).await.unwrap_err();
@@ -290,13 +310,15 @@ async fn unknown_operation_cannot_be_skipped() {
 
 #[tokio::test(start_paused = true)]
 async fn node_that_gets_a_snapshot_needs_no_skip() {
-    let (mut cluster, faults) = start(1 << 30).await;
-    poison(&faults);
+    let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
+    panic_at_poison(&faults);
     let (mut client, credentials) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let behind = cluster.follower(cluster.leader().await);
     let old_disk = cluster.stop_node(behind).await;
     client.command(2, set("a", "poison")).await;
+
+    // Skip the operation on the two running nodes.
     let mut skipped_index = 0;
     for _ in 0..2 {
         // The second node may reach the operation only when the first one runs again.
@@ -320,12 +342,13 @@ async fn node_that_gets_a_snapshot_needs_no_skip() {
     cluster.start_node(behind, old_disk).await;
     cluster.wait_until_equal().await;
     let host = &cluster.hosts[&behind];
+    // The node has no skip at any index, because it has received a snapshot instead of the entry.
     assert_eq!(Skips::open(&host.disk).unwrap().newest(u64::MAX), None);
     assert!(host.metrics.snapshot_bytes.get() > 0);
 }
 
-/// openraft stops a node that cannot install a snapshot. So the node checks the snapshot before it
-/// tells openraft.
+/// openraft stops a node that cannot install a snapshot. So the node first compiles the module in the snapshot, and
+/// refuses the snapshot if that fails. Here it fails twice, and the third attempt succeeds.
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn node_refuses_a_snapshot_with_a_module_that_it_cannot_compile() {
@@ -352,7 +375,7 @@ async fn node_refuses_a_snapshot_with_a_module_that_it_cannot_compile() {
     assert!(host.metrics.snapshot_bytes.get() > 0);
 }
 
-/// Returns the active engine level of each node.
+/// Returns the active engine level of each node. A level is a version of the engine's behaviour that all nodes share.
 fn engine_levels(cluster: &Cluster) -> Vec<u32> {
     let level = |host: &Host| query::levels(&*host.group.state().view()).unwrap().engine;
     cluster.hosts.values().map(level).collect()
@@ -361,7 +384,7 @@ fn engine_levels(cluster: &Cluster) -> Vec<u32> {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn level_is_raised_once_all_nodes_know_it() {
-    let (mut cluster, faults) = start(1 << 30).await;
+    let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
     let next = quorate_engine::LEVEL + 1;
     // Upgrade one node after the other.
     for node in 1..=NODES {
@@ -385,7 +408,7 @@ async fn level_is_raised_once_all_nodes_know_it() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(cluster.hosts[&1].state(), raised);
 
-    // An old program refuses to start.
+    // An old release refuses to start. The node after the leader is a follower, and 0 restores its real level.
     let old = 1 + cluster.leader().await % NODES;
     let disk = cluster.stop_node(old).await;
     faults[&old].level_max.store(0, Ordering::Relaxed);
@@ -396,7 +419,7 @@ async fn level_is_raised_once_all_nodes_know_it() {
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
 
-    // The node continues with the new program.
+    // The node continues with the new release.
     faults[&old].level_max.store(next, Ordering::Relaxed);
     cluster.start_node(old, disk).await;
     cluster.wait_until_equal().await;

@@ -1,4 +1,8 @@
-//! New clusters that begin with the data of an old one.
+//! Tests new clusters that start with the data of an old one: from the disk of a surviving node (`quorate repair
+//! quorum`), or from a snapshot.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! `Driver::simulation` takes a seed and the time of the wall clock. Both are arbitrary here.
 
 use crate::memory;
 
@@ -14,9 +18,10 @@ use quorate_protocol::v2::{RejectReason, ServerMessage};
 use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;
 
-/// Log entries that end sessions have at most 256 of them.
+/// More than the 256 sessions that one log entry can end.
 const SESSIONS: u16 = 300;
 
+/// Returns the membership plan, which has the id of the cluster, its members, and the next free node id.
 fn plan(host: &Host) -> Option<MembershipPlan> {
     query::membership_plan(&*host.group.state().view()).unwrap()
 }
@@ -53,6 +58,8 @@ async fn survivor_serves_alone_and_refuses_the_old_cluster() {
     })
     .await;
     let old = plan(&cluster.hosts[&1]).unwrap();
+
+    // Stop all nodes, and make node 1 a cluster of its own.
     let mut disks = Vec::new();
     for node in 1..=NODES {
         disks.push(cluster.stop_node(node).await);
@@ -63,7 +70,8 @@ async fn survivor_serves_alone_and_refuses_the_old_cluster() {
     assert_eq!(survivor.sessions, 1);
     survivor.begin_cluster().await.unwrap();
 
-    // Without the new cluster id, nodes 1 and 2 would be a majority.
+    // Node 2 returns with its old data. Nodes 1 and 2 would be a majority of the old cluster. But node 1 has a new
+    // cluster id now, so node 2 must neither serve nor get entries.
     for node in [2, 1] {
         cluster.start_node(node, disks[node as usize - 1].clone()).await;
     }
@@ -74,6 +82,7 @@ async fn survivor_serves_alone_and_refuses_the_old_cluster() {
     assert_eq!(cluster.hosts[&2].last_entry(), last);
 }
 
+/// Returns the content of a snapshot file of this node.
 pub(crate) async fn save_snapshot(host: &Host) -> Vec<u8> {
     let snapshot = host.group.state().build_export_snapshot().await.unwrap().unwrap();
     let reader = snapshot.open().await.unwrap();
@@ -89,6 +98,7 @@ async fn snapshot_is_restored_while_the_old_cluster_runs() {
     let old = Host::start(MemoryDisk::new()).await;
     wait_until("the node has the membership plan", || plan(&old).is_some()).await;
     let mut client = old.connect().await;
+    // The arguments are a creation key, which must differ for each session, and a timeout of one hour.
     let session = client.create_with([1; 16], 3_600_000).await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     for number in 1..SESSIONS {
@@ -100,6 +110,7 @@ async fn snapshot_is_restored_while_the_old_cluster_runs() {
     let snapshot = save_snapshot(&old).await;
     let disk = MemoryDisk::new();
     let driver = Driver::simulation(1001, 0);
+    // The new cluster consists of node 1.
     let restored = restore(Arc::new(disk.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
     assert_eq!(restored.sessions, u64::from(SESSIONS));
     let new = Host::start(disk).await;

@@ -1,7 +1,7 @@
 //! Tests nodes with `cluster.form = false`, which form a new cluster only when an operator runs `quorate cluster form`.
 //!
-//! The setting keeps nodes that have lost their disks from starting a second, empty cluster. The nodes are in memory, and
-//! time is virtual.
+//! The setting keeps nodes that have lost their disks from starting a second, empty cluster. The nodes are in memory,
+//! and time is virtual. A *founder* is a node that the configuration lists as one of the first members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ async fn form(cluster: &Cluster, node: NodeId) -> Result<bool, Obstacle> {
     cluster.hosts[&node].group.formation().command().await
 }
 
-/// Waits for a minute, and checks that no node has a cluster id.
+/// Waits for a minute, and checks that no node has a cluster id. All zeros means none.
 async fn assert_no_cluster(cluster: &Cluster) {
     tokio::time::sleep(Duration::from_secs(60)).await;
     for (node, host) in &cluster.hosts {
@@ -155,7 +155,7 @@ async fn directory_in_which_a_node_has_waited_counts_as_empty() {
     let first = cluster.stop_node(1).await;
     let second = cluster.kill_node(2).await;
 
-    // The first directory accepts a restore, but only once.
+    // The first directory accepts a restore as node 1, but only once. The seed and the time are arbitrary.
     let driver = Driver::simulation(1001, 0);
     restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
     assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());

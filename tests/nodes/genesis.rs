@@ -1,4 +1,7 @@
-//! A first module that cannot be activated.
+//! Tests a cluster whose first module cannot be activated.
+//!
+//! The *genesis* is the first entries of a cluster, with its limits and its first module. The nodes are in memory, and
+//! time is virtual.
 
 use crate::memory;
 
@@ -20,9 +23,15 @@ fn remove_fuel(setup: &mut NodeSetup) {
     setup.environment.genesis = Arc::new(Genesis::new(limits, KV.to_vec()));
 }
 
-/// Waits until all nodes have applied a failed activation in a term after `term`. Returns the last
-/// log index and the term.
-async fn wait_for_failure(cluster: &Cluster, term: u64) -> (u64, u64) {
+/// The last log index and the current term of a node.
+#[derive(Debug, PartialEq)]
+struct Progress {
+    last_index: u64,
+    term: u64,
+}
+
+/// Waits until all nodes have applied a failed activation in a term after `term`.
+async fn wait_for_failure(cluster: &Cluster, term: u64) -> Progress {
     let has_error = |host: &Host| {
         let status = host.group.consensus().status();
         let error = host.group.apply_status().first_module_refused();
@@ -33,12 +42,12 @@ async fn wait_for_failure(cluster: &Cluster, term: u64) -> (u64, u64) {
     wait_until("all nodes report the error", || cluster.hosts.values().all(has_error)).await;
     // Wait for the remaining entries of the genesis.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    last_entry(cluster)
+    common_progress(cluster)
 }
 
-/// Returns the last log index and the term, which must be the same on all nodes.
+/// Checks that all nodes have the same progress and state, and that they neither serve nor have failed.
 #[track_caller]
-fn last_entry(cluster: &Cluster) -> (u64, u64) {
+fn common_progress(cluster: &Cluster) -> Progress {
     let mut entries = cluster.hosts.values().map(|host| {
         let term = host.group.consensus().status().term;
         assert!(!host.has_failed() && !host.is_serving());
@@ -46,7 +55,8 @@ fn last_entry(cluster: &Cluster) -> (u64, u64) {
     });
     let first = entries.next().unwrap();
     assert!(entries.all(|other| other == first));
-    (first.0, first.1)
+    let (last_index, term, _) = first;
+    Progress { last_index, term }
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,16 +67,16 @@ async fn each_leader_tries_once_to_activate_the_first_module() {
     }
     let first = wait_for_failure(&cluster, 0).await;
     tokio::time::sleep(Duration::from_secs(100)).await;
-    assert_eq!(last_entry(&cluster), first, "the leader tried again");
+    assert_eq!(common_progress(&cluster), first, "the leader tried again");
 
-    // Another leader may have another configuration, so it tries too.
+    // Another leader may have a different configuration, so it tries too.
     let mut hosts = cluster.hosts.values();
     let leader = hosts.find(|host| host.group.consensus().leadership().is_leader).unwrap();
     leader.group.transfer_leadership(Duration::from_secs(5)).await;
-    let second = wait_for_failure(&cluster, first.1).await;
-    assert!(second.0 > first.0);
+    let second = wait_for_failure(&cluster, first.term).await;
+    assert!(second.last_index > first.last_index);
     tokio::time::sleep(Duration::from_secs(100)).await;
-    assert_eq!(last_entry(&cluster), second, "the leader tried again");
+    assert_eq!(common_progress(&cluster), second, "the leader tried again");
 
     // With enough fuel on all nodes, the cluster starts.
     for node in 1..=NODES {

@@ -1,7 +1,8 @@
 //! Tests a node's verdict on its own health, which must come from recent contact with the others.
 //!
-//! The leader that Raft remembers proves nothing: a node that is cut off still knows it. Some tests also cover drained
-//! leaders and stalled streams of appends. The nodes are in memory with the module kv, and time is virtual.
+//! The leader that Raft remembers proves nothing: a node that is cut off still knows it. Some tests also cover stalled
+//! streams of appends, and *drained* leaders, which an operator has told to hand over. The nodes are in memory with the
+//! module kv, and time is virtual.
 
 use std::time::Duration;
 
@@ -89,7 +90,8 @@ async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader(
         assert_eq!(client.call(number, set("a", &number.to_string())).await, done());
         let (acknowledged, _) = cluster.hosts[&leader].state();
         follower.group.catch_up().await.unwrap();
-        assert!(follower.state().0 >= acknowledged);
+        let (applied, _) = follower.state();
+        assert!(applied >= acknowledged);
     }
 
     // A leader of an older release does not know the call.

@@ -1,4 +1,7 @@
-//! Commands with an idempotency key, which need no session.
+//! Tests commands with an idempotency key, which need no session.
+//!
+//! The three nodes are in memory. Their module is tally (`tests/src/tally.rs`), in version 1 and state version 1. A
+//! command is a name, and the response says how often the module has counted it.
 
 use crate::memory;
 
@@ -14,7 +17,7 @@ use quorate_protocol::v2::{
 };
 use quorate_tests::tally::Tally;
 
-/// Counts a name.
+/// Returns a command that counts `name`, with an idempotency key made of the byte `key`.
 pub(crate) fn count(key: u8, name: &[u8]) -> ClientMessage {
     ClientMessage::KeyedCommand {
         correlation: 7,
@@ -32,6 +35,7 @@ fn counted(count: u64) -> Outcome {
     Outcome::Success { payload: [&[1][..], &count.to_le_bytes()].concat() }
 }
 
+/// Sends a command or query with the correlation 7, and returns its outcome. Both get a `QueryResponse`.
 pub(crate) async fn call(client: &mut ClientConnection, message: ClientMessage) -> Outcome {
     client.send(message).await;
     match client.next().await {
@@ -78,7 +82,8 @@ async fn key_outlasts_jumps_of_all_clocks() {
     const HOUR_US: i64 = 3_600_000_000;
     let mut cluster = start().await;
     assert_eq!(call(&mut cluster.connect().await, count(0, b"a")).await, counted(1));
-    // Replicated time follows a small jump after ten seconds or an election, and a large one after a minute.
+    // Each round moves all wall clocks ahead by some hours, and sends a command with a new idempotency key. It then
+    // waits until the replicated time has jumped too. Both the new key and key 0 must still have their responses.
     for (key, (hours, has_election)) in (1..).zip([(3, false), (72, false), (3, true)]) {
         let time_us = |cluster: &Cluster| {
             let views = cluster.hosts.values().map(|host| host.group.state().view());
@@ -92,7 +97,9 @@ async fn key_outlasts_jumps_of_all_clocks() {
             cluster.kill_node(leader).await;
             cluster.new_leader(leader).await;
         }
-        tokio::time::sleep(Duration::from_secs(if hours > 24 { 65 } else { 12 })).await;
+        // Replicated time follows a small jump after ten seconds or an election, and a large one after a minute.
+        let wait_seconds = if hours > 24 { 65 } else { 12 };
+        tokio::time::sleep(Duration::from_secs(wait_seconds)).await;
         let mut client = cluster.connect().await;
         assert_eq!(call(&mut client, count(key, b"b")).await, first, "{hours} h");
         assert_eq!(call(&mut client, count(0, b"a")).await, counted(1), "{hours} h");

@@ -1,4 +1,7 @@
-//! Limits that operators change while the cluster serves.
+//! Tests changes of the cluster's limits while it serves.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! Sizes are in bytes, and timeouts in milliseconds.
 
 use crate::memory;
 
@@ -55,14 +58,16 @@ async fn invalid_limits_change_nothing() {
     for (changes, code) in [
         (changes(&[("sessions", 7)]), "limit-unknown"),
         (changes(&[("sessions-max", 7), ("command-max", 0)]), "limit-invalid"),
+        // The minimum would exceed the default timeout.
         (changes(&[("session-timeout-min", 60_000)]), "limit-invalid"),
+        // Not a whole number of WebAssembly pages.
         (changes(&[("memory-max", (1 << 20) + 1)]), "limit-invalid"),
     ] {
         let error = host.group.set_limits(changes).await.unwrap_err();
         assert_eq!(error.code(), code);
     }
     assert_eq!(host.last_entry(), last, "an entry was proposed");
-    // The active module is larger.
+    // The active module is larger than this limit.
     let error = host.group.set_limits(changes(&[("module-max", 1024)])).await.unwrap_err();
     assert_eq!(error.code(), "limits-refused");
     let follower = &cluster.hosts[&cluster.follower(leader)];

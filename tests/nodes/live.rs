@@ -1,7 +1,13 @@
 //! Tests live queries, through the HTTP API of three nodes in memory.
 //!
-//! The module is till (`tests/src/till.rs`), which keeps a number for each letter: the command `c` increments the number
-//! `c`, and the query `c` reads it. That file lists the special letters, such as `l` for a large answer.
+//! The module is till (`tests/src/till.rs`), which keeps a number for each letter: the command `c` increments the
+//! number `c`, and the query `c` reads it. That file lists the special letters, such as `l` for a large answer.
+//!
+//! Answers arrive as server-sent events. While nothing changes, the node sends *comments*, which name the log index up
+//! to which the answers are current. A *user* sends a login token, and a *client* here sends none.
+//!
+//! `/v1/live/c` opens a stream with the one query `c`. `/v1/live` takes several queries, in a JSON object that gives
+//! each a name. An event of that stream has an `answer` or a `problem`, the JSON of an error, under each changed name.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,9 +40,10 @@ type Events = quorate_tests::events::Events<DuplexStream>;
 /// The header of a test user.
 const ANN: &str = "Authorization: Bearer dev:ann\r\n";
 const LIVE_QUERIES_MAX: usize = 70;
+/// Maximum number of streams of visitors, who have not signed in.
 const VISITORS_MAX: usize = 100;
 
-/// Starts a cluster with the module till, and with a short log.
+/// Starts a cluster with the module till, and with a short log. `for_users` says whether users may call the module.
 pub(crate) async fn start(for_users: bool) -> Cluster {
     Cluster::start_with(move |_, setup| {
         setup.environment.genesis = Arc::new(Genesis::new(limits(), till(for_users)));
@@ -71,9 +78,11 @@ impl quorate_client::Transport for NoNetwork {
 /// The HTTP API of one node. It cannot connect to the leader, so it serves only what the node answers itself.
 struct Api {
     api: SimulatedApi,
+    /// Setting this stops the API.
     stop: watch::Sender<bool>,
-    /// Clearing this removes all clients from the list of the node.
+    /// Clearing this makes the API refuse all clients, as if an operator had revoked their access.
     accepts_clients: Arc<AtomicBool>,
+    /// Tells the API to check its clients again.
     clients_changed: watch::Sender<()>,
 }
 
@@ -88,6 +97,7 @@ impl Api {
                 if is_listed { Ok(None) } else { Err("removed") }
             });
             options.clients_changed = clients_changed.subscribe();
+            // At most 16 streams of clients and users.
             options.limits = ApiLimits::new(16).with_visitors(VISITORS_MAX);
             options.users.accepts_visitors = true;
             options.live_queries_max = LIVE_QUERIES_MAX;
@@ -102,7 +112,7 @@ impl Api {
         Events::open(client, path, headers, body).await.unwrap()
     }
 
-    /// Opens the live query of a letter, and takes its first answer.
+    /// Opens the live query of a letter. Returns the stream, and its first answer. `headers` is empty for a client.
     async fn watch(&self, letter: &str, headers: &str) -> (Events, Value) {
         let mut events = self.open(&format!("/v1/live/{letter}"), headers, "").await;
         assert_eq!(events.status, 200, "{}", events.head);
@@ -116,7 +126,8 @@ fn ending(event: &Event) -> (&str, Option<u64>) {
     (&event.kind, event.data["status"].as_u64())
 }
 
-/// Subscribes to queries as a client, directly at the node and without HTTP.
+/// Subscribes to queries as a client, directly at the node and without HTTP. A `Share` accounts for the memory and time
+/// of a subscriber.
 fn subscribe(host: &Host, payloads: impl Iterator<Item = String>) -> Subscription {
     let payloads = payloads.map(|text| format!("{text:?}").into_bytes()).enumerate().collect();
     let share = Share::of_client(host.driver.now());
@@ -156,9 +167,11 @@ async fn event_has_the_changed_answers_and_problems_by_name() {
     let api = Api::of(follower(&cluster).await);
     let mut events =
         api.open("/v1/live", "", r#"{"a":"a","b\n":"b","c":"c","f":"f","p":"p"}"#).await;
+    // The query `f` is forbidden, and `p` traps.
     let first = events.next().await.unwrap().data;
     assert_eq!(first.as_object().unwrap().len(), 5);
     assert_eq!([&first["f"]["problem"]["status"], &first["p"]["problem"]["status"]], [403, 500]);
+    // The command `t` moves 1 from `a` to `b`.
     call(&cluster, "t").await;
     assert_eq!(
         events.next().await.unwrap().data,
@@ -188,21 +201,22 @@ async fn node_that_is_cut_off_ends_its_streams_and_the_others_go_on() {
         let leader = cluster.leader().await;
         let cut = if cuts_leader { leader } else { cluster.follower(leader) };
         let apis = [cut, cluster.follower(cut)].map(|node| Api::of(&cluster.hosts[&node]));
-        let mut ended = apis[0].watch("c", "").await.0;
-        let mut other = apis[1].watch("c", "").await.0;
+        let [cut_api, other_api] = &apis;
+        let mut ended = cut_api.watch("c", "").await.0;
+        let mut other = other_api.watch("c", "").await.0;
 
         cluster.network.isolate(cut);
         let cut_at = Instant::now();
         assert_eq!(ending(&ended.next().await.unwrap()), ("end", Some(503)));
         assert!(cut_at.elapsed() < Duration::from_secs(10));
         assert_eq!(ended.next_or_comment().await.unwrap(), None);
-        assert_eq!(apis[0].open("/v1/live/c", "", "").await.status, 503);
+        assert_eq!(cut_api.open("/v1/live/c", "", "").await.status, 503);
 
         cluster.network.heal();
         sleep(Duration::from_secs(10)).await;
         call(&cluster, "c").await;
         assert_eq!(other.next().await.unwrap().data, 1);
-        assert_eq!(apis[0].watch("c", "").await.1, 1);
+        assert_eq!(cut_api.watch("c", "").await.1, 1);
     }
 }
 
@@ -259,6 +273,7 @@ async fn only_equal_senders_share_a_run() {
         ("bob", "bob", json!({})),
     ] {
         let header = format!("Authorization: Bearer dev:{token}\r\n");
+        // The query `w` returns the user.
         assert_eq!(api.watch("w", &header).await.1, json!({"id": id, "claims": claims}));
         streams.push(api.watch("c", &header).await.0);
     }
@@ -268,6 +283,7 @@ async fn only_equal_senders_share_a_run() {
     for stream in &mut streams {
         assert_eq!(stream.next().await.unwrap().data, 1);
     }
+    // Only the first two of the five streams share a run.
     assert_eq!(host.metrics.live_query_runs.get() - runs, 4);
 }
 
@@ -284,11 +300,12 @@ async fn requests_beyond_the_limits_are_refused() {
     for body in [&queries(65), "{}", "[]", ""] {
         assert_eq!(api.open("/v1/live", "", body).await.status, 400, "{body}");
     }
+    // Users must leave an eighth of `LIVE_QUERIES_MAX` to clients, so 64 queries are too many for a user.
     assert_eq!(api.open("/v1/live", ANN, &queries(64)).await.status, 503);
 
-    // The node has room for `LIVE_QUERIES_MAX` queries, until a stream is closed.
+    // The second stream would exceed `LIVE_QUERIES_MAX` by one query. Closing the first one makes room again.
     let full = api.open("/v1/live", "", &queries(64)).await;
-    let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 63)).await;
+    let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 64 + 1)).await;
     assert_eq!(refused.problem().await.unwrap()["type"], "urn:quorate:too-many-live-queries");
     drop(full);
     sleep(Duration::from_millis(100)).await;
@@ -311,7 +328,7 @@ async fn node_keeps_only_the_newest_answer_for_a_reader_that_does_not_read() {
         call(&cluster, "c").await;
         sleep(Duration::from_millis(300)).await;
     }
-    // The connection had room for a part of the first answer.
+    // The node had begun to write the answer 1 when the connection became full. It has dropped the answers 2 to 49.
     assert_eq!(events.next().await.unwrap().data, json!([1]));
     assert_eq!(events.next().await.unwrap().data, json!([50]));
 }
@@ -321,6 +338,7 @@ async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
     let cluster = start(true).await;
     let host = follower(&cluster).await;
     let large = |count| subscribe(host, (0..count).map(|n| format!("l{n}")));
+    // Answers of 64 KiB each, which nearly fill the 64 MiB of the node.
     let unread = large(1020);
     sleep(Duration::from_secs(1)).await;
     let small = subscribe(host, ["c".to_owned()].into_iter());
@@ -341,6 +359,7 @@ async fn user_has_a_share_of_the_memory() {
     };
     let ann = Share::of_user(host.driver.now());
     let bob = Share::of_user(host.driver.now());
+    // Answers of 64 KiB each, which nearly fill the 4 MiB of a user.
     let unread = large(&ann, 60);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(large(&ann, 8).next().await.unwrap_err(), End::NoMemory);
@@ -354,6 +373,7 @@ async fn token_that_is_meant_for_a_user_never_makes_a_client() {
     let api = Api::of(follower(&cluster).await);
     let header = |token| format!("Authorization: Bearer {token}\r\n");
     assert_eq!(api.watch("w", &header("dev:jürgen")).await.1["id"], "jürgen");
+    // Invalid tokens of users: the wrong case, no id, and a JWT with a false signature.
     for token in ["Dev:ann", "dev:", "eyJhbGciOiJSUzI1NiJ9.e30.c2ln"] {
         assert_eq!(api.open("/v1/live/c", &header(token), "").await.status, 401, "{token}");
     }

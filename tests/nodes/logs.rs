@@ -1,4 +1,8 @@
-//! Replay and purge of the log.
+//! Tests how a node replays its log at the start, and when it purges entries.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. With a `log_keep_bytes` of 1, a node purges each
+//! entry as soon as it may. `create_with` takes a creation key, which makes a repeat return the same session, and a
+//! timeout in milliseconds.
 
 use crate::memory;
 
@@ -15,6 +19,7 @@ use quorate_storage::memory_disk::MemoryDisk;
 /// Longer than the interval at which a leader purges its log.
 const PURGE_TIME: Duration = Duration::from_secs(10);
 
+/// Sends a command for each of these request ids, one after the other.
 async fn set_many(client: &mut ClientConnection, requests: std::ops::Range<u64>) {
     for request in requests {
         assert_eq!(client.call(request, set("a", &request.to_string())).await, done());
@@ -24,6 +29,7 @@ async fn set_many(client: &mut ClientConnection, requests: std::ops::Range<u64>)
 #[tokio::test(start_paused = true)]
 async fn committed_entries_are_applied_before_the_node_takes_part() {
     let disk = MemoryDisk::new();
+    // The incarnation, the random id of a data directory, is arbitrary. So are the seed and the time of the driver.
     let expected = ExpectedIdentity::Node { node: 1, new_incarnation: [1; 16] };
     let driver = Driver::simulation(1, 0);
     let log = LogStore::open(&driver, &disk, &expected, Config::default(), None).unwrap();
@@ -47,6 +53,7 @@ async fn log_is_purged_after_a_snapshot_transfer() {
     client.create_with([1; 16], 600_000).await;
     set_many(&mut client, 1..50).await;
     let snapshot = host.group.state().build_snapshot().await.unwrap().unwrap();
+    // A follower that receives this snapshot needs the entries after it. The open reader stands for such a transfer.
     let needed = snapshot.position().index + 1;
     let reader = snapshot.open().await.unwrap();
     set_many(&mut client, 50..1_400).await;
@@ -122,10 +129,12 @@ async fn follower_of_an_empty_log_gets_a_snapshot() {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn leader_keeps_an_entry_until_the_last_follower_has_it() {
-    // Keep half an entry. For a follower that is behind, the leader may keep four times as much.
+    // A first cluster only measures the size of an entry.
     let cluster = start(1).await;
     let stats = cluster.hosts[&cluster.leader().await].group.log().stats();
     let entry_bytes = stats.bytes.load(Relaxed) / stats.entries.load(Relaxed);
+    // With a limit of half an entry, the leader normally purges everything. For a follower that is behind, it may keep
+    // four times the limit, which is enough for one entry.
     let cluster = start(entry_bytes / 2).await;
     let leader = cluster.leader().await;
     let behind = cluster.follower(leader);

@@ -1,4 +1,8 @@
-//! Nodes whose data directory is empty, half filled, or in use twice.
+//! Tests nodes whose data directory is empty, half filled, or in use twice.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. A *repaired* node is one that `quorate repair
+//! quorum` has made a cluster of its own, here through [`Survivor`]. `Driver::simulation` takes a seed and the time of
+//! the wall clock. Both are arbitrary here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +27,7 @@ async fn grown_cluster() -> Cluster {
     cluster
 }
 
+/// Configures node 1 as the only founding member.
 fn alone(setup: &mut NodeSetup) {
     setup.settings.peers.retain(|node, _| *node == 1);
 }
@@ -32,7 +37,8 @@ async fn joined_node_that_lost_its_log_does_not_join_again() {
     let mut cluster = Cluster::start().await;
     let (token, disk) = (cluster.invite(Some(3)).await, MemoryDisk::new());
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
-    // Keep a copy of the directory from the moment at which it had only the incarnation.
+    // Node 4 joins in place of node 3. Its first attempt gets no response, so its directory has a random id, but no log
+    // yet. Keep a copy of that. The second attempt succeeds.
     cluster.network.lose_response(Kind::Join);
     let first = cluster.try_start_node(4, disk.clone(), join);
     assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
@@ -40,6 +46,7 @@ async fn joined_node_that_lost_its_log_does_not_join_again() {
     cluster.try_start_node(4, disk, join).await.unwrap();
     cluster.wait_for_members(&[1, 2, 4]).await;
 
+    // Node 4 now loses its log, in two ways: its files are deleted, or the early copy is put back.
     let without_log = cluster.stop_node(4).await;
     for file in ["raft.redb", "state.redb"] {
         without_log.remove(file).unwrap();
@@ -58,6 +65,7 @@ async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
     let local_node = cluster.hosts[&1].group.local_node().clone();
     let (fault, _) = cluster.fail_node(1).await;
     assert!(fault.needs_operator && fault.message.contains("empty data directory"), "{fault}");
+    // All zeros means no cluster.
     assert_eq!(local_node.cluster(), [0; 16]);
 }
 
@@ -88,13 +96,15 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
         restored.is_ok()
     };
     let mut refused = 0;
-    // The marker needs the first few changes.
+    // Let the disk fail later and later, until a restore succeeds. The first few changes of the disk write a marker
+    // file, which says that a restore is running. A node that finds the marker must refuse to start.
     for changes in (5..).step_by(7) {
         let disk = MemoryDisk::new();
         disk.arm(Some(Fault::Change(changes)));
         if try_restore(&disk).await {
             break;
         }
+        // The choice 1 keeps all writes that were not synced.
         disk.lose_power(&mut |_| 1);
         let host = match Host::start_with(disk.clone(), |_| ()).await {
             Ok(host) => host,
@@ -115,9 +125,10 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
 #[tokio::test(start_paused = true)]
 async fn old_nodes_do_not_return_beside_a_repaired_one() {
     let mut cluster = Cluster::start().await;
-    // Node 1 meets the others in its first rounds of calls.
+    // Give node 1 time to call the other members. Then stop them, and repair node 3.
     tokio::time::sleep(std::time::Duration::from_secs(5)).await;
-    let (survivor, lost) = (cluster.stop_node(3).await, cluster.stop_node(2).await);
+    let survivor = cluster.stop_node(3).await;
+    let lost = cluster.stop_node(2).await;
     let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
     inspected.await.unwrap().begin_cluster().await.unwrap();
     cluster.start_node(3, survivor).await;

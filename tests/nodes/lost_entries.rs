@@ -13,19 +13,22 @@ use quorate_storage::memory_disk::MemoryDisk;
 
 use crate::memory::{Cluster, done, get, set, value};
 
-/// The term of the lost entries, compared with the last one that the older copy knows.
+/// The term in which the lost entries are written.
 #[derive(Clone, Copy, PartialEq)]
 enum LostTerm {
+    /// The term in which the disk was copied.
     Same,
-    /// The nodes that go on elect another leader in this term.
+    /// The term after the copy. Nodes 2 and 3 do not know of it, and use the same term again for a different leader.
     Next,
 }
 
-/// Makes nodes 2 and 3 lose commands that nodes 1 and 2 have acknowledged, and then write `later_commands` others.
+/// Lets nodes 1 and 2 acknowledge commands. Then nodes 2 and 3 continue without these commands, and commit
+/// `later_commands` new ones.
 ///
-/// Returns the cluster of these two nodes, and the disk of node 1, which has all acknowledged commands.
+/// Returns the cluster of nodes 2 and 3, and the disk of node 1, which has all acknowledged commands.
 async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, MemoryDisk) {
     let mut cluster = Cluster::start().await;
+    // Node 1 will write the lost entries. If node 2 leads first, that takes a new term.
     cluster.make_leader(if lost_term == LostTerm::Same { 1 } else { 2 }).await;
     // A repair reads the members from the state, which is flushed after 5 s.
     tokio::time::sleep(Duration::from_secs(6)).await;

@@ -1,4 +1,8 @@
-//! Nodes join, are replaced, leave, and move to other addresses.
+//! Tests how nodes join, are replaced, leave, and move to new addresses.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! A *token* is the join token that `invite` returns. The argument of `invite` and `join` is the node that the new one
+//! replaces. `fail_node` waits until a node fails by itself, and then stops it.
 
 use crate::memory;
 
@@ -18,7 +22,7 @@ fn moved_address(node: NodeId) -> String {
     format!("10.0.9.{node}:7100")
 }
 
-/// Starts a node at another address. It does not know the new addresses of others.
+/// Starts a node at a new address. It does not know the new addresses of others.
 async fn start_elsewhere(cluster: &mut Cluster, node: NodeId, disk: MemoryDisk) {
     let move_away = |setup: &mut NodeSetup| {
         setup.settings.member.raft = moved_address(node);
@@ -56,6 +60,7 @@ async fn two_learners_become_voters_together() {
     let mut cluster = Cluster::start_alone().await;
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
+    // A second node stays a learner, because the number of voters must be odd.
     cluster.join(None).await;
     cluster.wait_until_equal().await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -78,7 +83,7 @@ async fn a_removed_leader_transfers_leadership_and_stops() {
     cluster.wait_for_members(&left).await;
     let (fault, _) = cluster.fail_node(leader).await;
     assert!(fault.needs_operator && fault.message.contains("removed"), "{fault}");
-    assert_eq!(client_value(&cluster).await, value("1"));
+    assert_eq!(read_in_new_session(&cluster).await, value("1"));
 }
 
 /// A node that was cut off does not hear that it has no vote any more.
@@ -101,23 +106,29 @@ async fn a_removed_node_votes_as_long_as_it_is_needed() {
     let mut cluster = Cluster::start().await;
     let (mut client, _) = cluster.create_session().await;
     let leader = cluster.leader().await;
-    let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
-    cluster.remove(others[0]).await.unwrap();
-    let removed = cluster.kill_node(others[0]).await;
-    let disk = cluster.kill_node(others[1]).await;
-    removed.lose_power(&mut |_| 1);
-    disk.lose_power(&mut |_| 1);
-    // Until the other node answers, the leader needs the vote of the removed one.
+    let followers: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    let [removed, other] = followers[..] else { unreachable!() };
+
+    // The removal is planned, but both followers die before it is complete.
+    cluster.remove(removed).await.unwrap();
+    let removed_disk = cluster.kill_node(removed).await;
+    let other_disk = cluster.kill_node(other).await;
+    // Close the files of both nodes. The choice 1 keeps all writes that were not synced.
+    removed_disk.lose_power(&mut |_| 1);
+    other_disk.lose_power(&mut |_| 1);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    cluster.start_node(others[0], removed).await;
+
+    // Only the removed node returns, and forms a majority with the leader.
+    cluster.start_node(removed, removed_disk).await;
     while client.call(1, set("a", "1")).await != done() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    cluster.start_node(others[1], disk).await;
-    cluster.wait_for_members(&[leader, others[1]]).await;
+    cluster.start_node(other, other_disk).await;
+    cluster.wait_for_members(&[leader, other]).await;
 }
 
-async fn client_value(cluster: &Cluster) -> Outcome {
+/// Reads the key `a` in a new session.
+async fn read_in_new_session(cluster: &Cluster) -> Outcome {
     let mut client = cluster.connect().await;
     client.create_with([2; 16], 10_000).await;
     client.call(1, memory::get("a")).await
@@ -128,6 +139,7 @@ async fn removing_a_node_must_leave_a_majority() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    // An invited node that never starts does not count towards the majority.
     cluster.invite(None).await;
     cluster.kill_node(others[0]).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -143,8 +155,10 @@ async fn a_token_is_valid_for_one_node() {
     let token = cluster.invite(None).await;
     let mut forged = token.clone();
     forged.secret[0] ^= 1;
+    // A forged token is refused. The real one works once.
     for (token, is_valid) in [(forged, false), (token.clone(), true), (token, false)] {
-        let (node, join) = (token.node, |setup: &mut NodeSetup| setup.settings.join = Some(token));
+        let node = token.node;
+        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
         let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
         match started {
             Ok(()) => assert!(is_valid),
@@ -158,6 +172,7 @@ async fn a_token_is_valid_for_one_node() {
 #[tokio::test(start_paused = true)]
 async fn a_token_expires_by_the_clocks_of_a_majority() {
     const DAY_US: i64 = 24 * 3600 * 1_000_000;
+    // The leader's clock jumps a day ahead, in the second round together with that of a follower.
     for (wrong_clocks, is_valid) in [(1, true), (2, false)] {
         let mut cluster = Cluster::start().await;
         let leader = cluster.leader().await;
@@ -166,7 +181,8 @@ async fn a_token_expires_by_the_clocks_of_a_majority() {
             cluster.hosts[&node].driver.shift_wall_clock(DAY_US);
         }
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let (node, join) = (token.node, |setup: &mut NodeSetup| setup.settings.join = Some(token));
+        let node = token.node;
+        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
         let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
         assert_eq!(started.is_ok(), is_valid, "{started:?}");
     }
@@ -199,7 +215,8 @@ async fn a_node_that_stopped_while_joining_uses_its_token_again() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;
     cluster.network.lose_response(Kind::Join);
-    let (token, disk) = (cluster.invite(None).await, MemoryDisk::new());
+    let token = cluster.invite(None).await;
+    let disk = MemoryDisk::new();
     let node = token.node;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
     let first = cluster.try_start_node(node, disk.clone(), join);
@@ -266,7 +283,7 @@ async fn a_wrong_address_can_be_taken_back() {
     cluster.wait_until_equal().await;
 }
 
-/// Nodes that have joined know no peers, but the addresses in their token.
+/// Nodes that have joined have no configured peers. They know only the addresses in their token.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_can_move_at_once_after_replacements() {
     let mut cluster = Cluster::start_alone().await;
@@ -283,6 +300,7 @@ async fn all_nodes_can_move_at_once_after_replacements() {
         disks.push((node, cluster.stop_node(node).await));
     }
     for (node, disk) in disks {
+        // The operator writes the new addresses into the token, as `moved_address` gives them.
         let token = tokens.get(&node).map(|token| token.to_string().replace("10.0.0.", "10.0.9."));
         let move_away = |setup: &mut NodeSetup| {
             setup.settings.member.raft = moved_address(node);
@@ -328,6 +346,7 @@ async fn a_removed_node_stops_although_it_has_no_entry() {
     assert!(fault.message.contains("removed"), "{fault}");
 }
 
+/// An operator drains a node to keep it from leading.
 #[tokio::test(start_paused = true)]
 async fn a_drained_node_does_not_lead() {
     let mut cluster = Cluster::start().await;
@@ -346,13 +365,15 @@ async fn a_drained_node_does_not_lead() {
     assert_eq!(cluster.leader().await, drained);
 }
 
-/// Anyone who may send such a message can depose the leader.
+/// A heartbeat with a higher term deposes the leader. So it counts only if the caller's certificate belongs to the node
+/// that the heartbeat names as its sender.
 #[tokio::test(start_paused = true)]
 async fn a_node_cannot_speak_for_another() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let claimed = cluster.follower(leader);
-    let (leader, claimed) = (&cluster.hosts[&leader].group, &cluster.hosts[&claimed].group);
+    let leader = &cluster.hosts[&leader].group;
+    let claimed = &cluster.hosts[&claimed].group;
     let term = || leader.consensus().status().term;
     let old_term = term();
     let heartbeat = AppendEntriesRequest {
@@ -364,11 +385,12 @@ async fn a_node_cannot_speak_for_another() {
     let envelope = claimed.local_node().envelope(leader.local_node().name(), Kind::Append);
     let frame = envelope.encode(&rpc::encode_append(&heartbeat));
     let remote = "10.0.0.9:50000".parse().unwrap();
-    let call = |node| leader.service().call(Caller::Node { node, remote }, frame.clone());
+    let call_with_certificate_of =
+        |node| leader.service().call(Caller::Node { node, remote }, frame.clone());
 
-    let refused = call(9).await.unwrap_err();
+    let refused = call_with_certificate_of(9).await.unwrap_err();
     assert!(refused.reason.ends_with("the certificate is that of node 9"), "{refused}");
     assert_eq!(term(), old_term);
-    call(envelope.from.node).await.unwrap();
+    call_with_certificate_of(envelope.from.node).await.unwrap();
     wait_until("the message counts with the right certificate", || term() > old_term).await;
 }

@@ -1,4 +1,11 @@
-//! Migrations in several steps.
+//! Tests migrations that take several steps, each with a log entry of its own.
+//!
+//! The three nodes are in memory, and time is virtual. The module (`memory/steps.rs`) has keys of one byte. Step n of
+//! its migration writes two bytes under the key `FIRST + n`: n itself, and `CURSOR`, or `NO_CURSOR` in step 0. The
+//! module stores the tag of each event, such as the end of a session, under the id of that session.
+//!
+//! `call(1, ..)` sends the command with request id 1. `create_with` takes a creation key, which makes a repeat return
+//! the same session, and a timeout in milliseconds.
 
 use crate::dry_runs::CHECK_TIME;
 use crate::memory;
@@ -21,10 +28,15 @@ use quorate_node::modules::{ActivationRequest, Error, LogSelection};
 use quorate_protocol::v2::Outcome;
 use quorate_storage::memory_disk::MemoryDisk;
 
+/// Number of steps of most migrations here.
 const STEPS: u32 = 60;
+/// A value of `log_keep_bytes` that no test reaches.
+const KEEP_WHOLE_LOG: u64 = 1 << 30;
+/// The key under which the module stores the tag of a timer, which has no session.
+const NO_SESSION: [u8; 16] = [0; 16];
 
 /// Returns version 1 of the module.
-fn first() -> Vec<u8> {
+fn version_1() -> Vec<u8> {
     step_module(StepModule { version: 1, steps: 0, traps_at: None, sets_timer: false })
 }
 
@@ -43,10 +55,10 @@ fn hash(module: &[u8]) -> ModuleHash {
     stored_modules::hash_of(module)
 }
 
-/// Starts a cluster with the module [`first`] and some data.
+/// Starts a cluster with the module [`version_1`] and some data.
 async fn start(log_keep_bytes: u64) -> (Cluster, ClientConnection) {
     let cluster = Cluster::start_with(move |_, setup| {
-        setup.environment.genesis = Arc::new(Genesis::new(limits(), first()));
+        setup.environment.genesis = Arc::new(Genesis::new(limits(), version_1()));
         setup.settings.log_keep_bytes = log_keep_bytes;
         setup.settings.tuning.log_entries_kept_min = 8;
         setup.environment.driver.slow_disk(Duration::ZERO..=Duration::from_millis(40));
@@ -92,20 +104,22 @@ fn activate(expected: &[u8], module: &[u8]) -> Operation {
     Operation::Activate { expected: Some(hash(expected)), hash: hash(module), argument: Vec::new() }
 }
 
-/// Begins the migration from [`first`] to `next`, and returns the leader.
+/// Begins the migration from [`version_1`] to `next`, and returns the leader.
 async fn begin_migration(cluster: &Cluster, next: &[u8]) -> u64 {
     let leader = cluster.leader().await;
     let host = &cluster.hosts[&leader];
     upload(host, next).await;
-    let result = propose(host, activate(&first(), next)).await;
+    let result = propose(host, activate(&version_1(), next)).await;
     assert_eq!(result, OperationResult::Stepped { next: Some(1) });
     leader
 }
 
+/// Returns the number of the next step, as long as a migration needs more log entries.
 fn next_step(host: &Host) -> Option<u32> {
     *host.group.apply_status().migration_step().borrow()
 }
 
+/// Returns true if some of the module's [`STEPS`] steps are left. Later steps only clean up.
 fn is_migrating(host: &Host) -> bool {
     next_step(host).is_some_and(|next| next < STEPS)
 }
@@ -129,7 +143,7 @@ fn state_version(host: &Host) -> u32 {
     query::active_module(&*view).unwrap().unwrap().manifest.state_version
 }
 
-/// Reads a key of the module.
+/// Reads a key of the module. In the state, these keys have the prefix `0x40`.
 fn read(host: &Host, key: &[u8]) -> Option<Vec<u8>> {
     let view = host.group.state().view();
     view.get(&[&[0x40], key].concat()).unwrap().map(|value| value.to_vec())
@@ -156,7 +170,11 @@ fn assert_not_migrated(cluster: &Cluster) {
 }
 
 /// Repeats a command until the migration has ended. Returns the outcome and the number of refusals.
-async fn call(client: &mut ClientConnection, request: u64, payload: Vec<u8>) -> (Outcome, u32) {
+async fn call_after_migration(
+    client: &mut ClientConnection,
+    request: u64,
+    payload: Vec<u8>,
+) -> (Outcome, u32) {
     let mut refusals = 0;
     loop {
         match client.call(request, payload.clone()).await {
@@ -174,14 +192,14 @@ async fn query_key(client: &mut ClientConnection, key: u8) -> Outcome {
 
 #[tokio::test(start_paused = true)]
 async fn during_a_migration_commands_wait_and_queries_read_the_old_data() {
-    let (cluster, mut client) = start(1 << 30).await;
+    let (cluster, mut client) = start(KEEP_WHOLE_LOG).await;
     let leader = begin_migration(&cluster, &with_steps(STEPS)).await;
     wait_for_step(&cluster.hosts[&leader], 5).await;
     assert_eq!(client.call(3, get(b'k')).await, Outcome::Migrating);
     assert_eq!(query_key(&mut client, FIRST).await, success(b"old"));
     assert_eq!(query_key(&mut client, FIRST + 1).await, success(b""));
     assert!(is_migrating(&cluster.hosts[&leader]));
-    let (outcome, refusals) = call(&mut client, 3, get(FIRST)).await;
+    let (outcome, refusals) = call_after_migration(&mut client, 3, get(FIRST)).await;
     assert_eq!(outcome, success(&[0, NO_CURSOR]));
     assert!(refusals > 0);
     wait_for_end(&cluster).await;
@@ -195,40 +213,42 @@ async fn during_a_migration_sessions_expire_and_timers_wait() {
     const CREATED: u8 = 2;
     const ENDED: u8 = 3;
     const TIMER: u8 = 5;
-    let (cluster, mut client) = start(1 << 30).await;
+    let (cluster, mut client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let now = query::meta(&*host.group.state().view()).unwrap().time_us;
     let due = now + 500_000;
-    let timer = [&b"t"[..], &due.to_le_bytes()].concat();
-    assert_eq!(client.call(3, timer).await, success(b""));
+    let set_timer = [&b"t"[..], &due.to_le_bytes()].concat();
+    assert_eq!(client.call(3, set_timer).await, success(b""));
     let mut other = cluster.connect().await;
     let session = other.create_with([2; 16], 1000).await.session;
     other.disconnect().await;
     begin_migration(&cluster, &with_steps(STEPS)).await;
+
+    // The session expires and the timer becomes due, but the module sees neither before the migration ends.
     let exists = || query::session(&*host.group.state().view(), session).unwrap().is_some();
     wait_until("the session expires", || !exists()).await;
     wait_until("the timer is due", || host.driver.wall_us() > due + 200_000).await;
     assert!(is_migrating(host));
     assert_eq!(read(host, &session.0), Some(vec![CREATED]));
-    assert_eq!(read(host, &[0; 16]), None);
+    assert_eq!(read(host, &NO_SESSION), None);
     wait_for_end(&cluster).await;
     assert_eq!(read(host, &session.0), Some(vec![ENDED]));
-    wait_until("the timer fires", || read(host, &[0; 16]) == Some(vec![TIMER])).await;
+    wait_until("the timer fires", || read(host, &NO_SESSION) == Some(vec![TIMER])).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn timer_of_the_last_migration_step_fires() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let options = StepModule { version: 2, steps: 3, traps_at: None, sets_timer: true };
     begin_migration(&cluster, &step_module(options)).await;
     wait_for_end(&cluster).await;
     let host = cluster.hosts.values().next().unwrap();
-    wait_until("the timer fires", || read(host, &[0; 16]).is_some()).await;
+    wait_until("the timer fires", || read(host, &NO_SESSION).is_some()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_leader_continues_to_undo_a_failed_migration() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let leader = begin_migration(&cluster, &failing_at(30)).await;
     let host = &cluster.hosts[&leader];
     wait_for_step(host, 28).await;
@@ -237,13 +257,15 @@ async fn new_leader_continues_to_undo_a_failed_migration() {
     assert_not_migrated(&cluster);
 }
 
+/// Cuts the power of a disk, which loses all writes that were not synced. The disk asks what to do with each write, and
+/// then with each of its sectors. The last choices tear the write, and keep no sector.
 fn lose_power(disk: &MemoryDisk) {
     disk.lose_power(&mut |options| options - 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn migration_continues_after_power_losses() {
-    let (mut cluster, _client) = start(1 << 30).await;
+    let (mut cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let mut client = cluster.connect().await;
     let credentials = client.create_with([3; 16], 3_600_000).await;
     let leader = begin_migration(&cluster, &with_steps(STEPS)).await;
@@ -262,7 +284,7 @@ async fn migration_continues_after_power_losses() {
     wait_for_end(&cluster).await;
     assert_migrated(&cluster);
     let mut client = cluster.resume(&credentials).await;
-    let (outcome, _) = call(&mut client, 1, get(b'k')).await;
+    let (outcome, _) = call_after_migration(&mut client, 1, get(b'k')).await;
     assert_eq!(outcome, success(b"v"));
 }
 
@@ -279,7 +301,8 @@ async fn node_with_a_snapshot_from_the_middle_can_lead_a_migration() {
     begin_migration(&cluster, &with_steps(STEPS)).await;
     let host = &cluster.hosts[&leader];
     wait_until("the first steps are purged from the log", || {
-        host.first_entry() + 20 > host.last_entry() && next_step(host) > Some(12)
+        let is_log_short = host.first_entry() + 20 > host.last_entry();
+        is_log_short && next_step(host) > Some(12)
     })
     .await;
     cluster.start_node(behind, disk).await;
@@ -292,10 +315,11 @@ async fn node_with_a_snapshot_from_the_middle_can_lead_a_migration() {
     assert_migrated(&cluster);
 }
 
-/// Returns all data of a node, except for modules and the record that each entry changes.
+/// Returns all data of a node, except for modules and for `keys::META`, which changes with each entry.
 fn data(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>)> {
     let view = cluster.hosts.values().next().unwrap().group.state().view();
     let mut data = Vec::new();
+    // The scan starts after `keys::META`. The prefixes 0x30 and 0x31 hold modules and their chunks.
     view.scan(&[1], None, Order::Ascending, &mut |key, value| {
         if !matches!(key[0], 0x30 | 0x31) {
             data.push((key.to_vec(), value.to_vec()));
@@ -308,13 +332,13 @@ fn data(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 #[tokio::test(start_paused = true)]
 async fn failed_migration_step_undoes_the_migration() {
-    let (cluster, mut client) = start(1 << 30).await;
+    let (cluster, mut client) = start(KEEP_WHOLE_LOG).await;
     let before = data(&cluster);
     begin_migration(&cluster, &failing_at(STEPS / 2)).await;
     wait_for_end(&cluster).await;
     assert_not_migrated(&cluster);
     assert_eq!(data(&cluster), before);
-    let (outcome, _) = call(&mut client, 3, get(FIRST)).await;
+    let (outcome, _) = call_after_migration(&mut client, 3, get(FIRST)).await;
     assert_eq!(outcome, success(b"old"));
     // A repaired module can migrate afterwards.
     begin_migration(&cluster, &with_steps(STEPS)).await;
@@ -324,29 +348,34 @@ async fn failed_migration_step_undoes_the_migration() {
 
 #[tokio::test(start_paused = true)]
 async fn rollback_aborts_a_migration_and_other_modules_must_wait() {
-    let (cluster, mut client) = start(1 << 30).await;
-    let (next, other) = (with_steps(STEPS), with_steps(1));
+    let (cluster, mut client) = start(KEEP_WHOLE_LOG).await;
+    let next = with_steps(STEPS);
+    let other = with_steps(1);
     let host = &cluster.hosts[&cluster.leader().await];
     upload(host, &other).await;
     begin_migration(&cluster, &next).await;
     wait_for_step(host, 10).await;
-    let result = propose(host, activate(&first(), &other)).await;
+
+    // A third module is refused, whether it expects to replace the old module or the new one.
+    let result = propose(host, activate(&version_1(), &other)).await;
     assert_eq!(result, OperationResult::Refused(Refusal::Superseded));
     let result = propose(host, activate(&next, &other)).await;
     assert_eq!(result, OperationResult::NotActivated(NotActivated::NotExpected));
-    let result = propose(host, activate(&first(), &first())).await;
+
+    // Activating the old module again undoes the migration, in further steps.
+    let result = propose(host, activate(&version_1(), &version_1())).await;
     assert!(matches!(result, OperationResult::Stepped { next: Some(_) }));
     wait_for_end(&cluster).await;
     assert_not_migrated(&cluster);
-    let (outcome, _) = call(&mut client, 3, get(FIRST)).await;
+    let (outcome, _) = call_after_migration(&mut client, 3, get(FIRST)).await;
     assert_eq!(outcome, success(b"old"));
-    let result = propose(host, activate(&first(), &other)).await;
+    let result = propose(host, activate(&version_1(), &other)).await;
     assert_eq!(result, OperationResult::Activated { hash: hash(&other) });
 }
 
 #[tokio::test(start_paused = true)]
 async fn activation_returns_after_the_migration() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
     let failing = manager.upload(failing_at(STEPS / 2)).await.unwrap().hash;
@@ -363,10 +392,11 @@ async fn activation_returns_after_the_migration() {
 
 #[tokio::test(start_paused = true)]
 async fn operator_aborts_a_migration_by_activating_the_active_module() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
-    let (next, other) = (with_steps(STEPS), with_steps(1));
+    let next = with_steps(STEPS);
+    let other = with_steps(1);
     manager.upload(next.clone()).await.unwrap();
     manager.upload(other.clone()).await.unwrap();
     let activation = request(hash(&next));
@@ -381,8 +411,9 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
             assert_eq!(dry_run.unwrap_err(), Error::Migrating);
         }
         host.group.state().flush_memtable().await.unwrap();
-        // A repeated request waits for the same migration.
-        let abort = request(hash(&first()));
+
+        // A repeated request waits for the same migration, so the abort fails it too.
+        let abort = request(hash(&version_1()));
         let (repeated, aborted) =
             tokio::join!(manager.activate(&activation), manager.activate(&abort));
         assert_eq!(repeated.unwrap_err(), Error::MigrationAborted);
@@ -391,9 +422,11 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
     let (activated, aborted) = tokio::join!(manager.activate(&activation), meanwhile);
     assert_eq!(activated.unwrap_err(), Error::MigrationAborted);
     assert_eq!(aborted.outcome, ActivationOutcome::MigrationAborted);
-    assert_eq!(aborted.hash, hash(&first()));
+    assert_eq!(aborted.hash, hash(&version_1()));
     wait_for_end(&cluster).await;
     assert_not_migrated(&cluster);
+
+    // Dry runs and activations work again. But the last flush was during the migration, so nothing can be replayed.
     let report = manager.dry_run(other.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap();
     assert_eq!(report.migration.unwrap().outcome, MigrationOutcome::Success);
     let stopped_because = report.replay.unwrap().stopped_because.unwrap();
@@ -404,7 +437,7 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
 
 #[tokio::test(start_paused = true)]
 async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
     let dry_run = |module| manager.dry_run(module, Mode::Auto, Vec::new(), CHECK_TIME);
@@ -425,6 +458,7 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
     let lines = LogSelection { module, limit: 1, ..LogSelection::default() };
     assert_eq!(manager.module_log().select(&lines), []);
 
+    // Only one dry run runs at a time. Dropping its future ends it, and lets the next one start.
     let endless = with_steps(u32::MAX);
     let endless_hash = hash(&endless);
     let mut running = Box::pin(dry_run(endless));
@@ -446,14 +480,15 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn upload_during_a_migration_does_not_replace_its_module() {
-    let (cluster, _client) = start(1 << 30).await;
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
+    // Version 1, these 62 modules and `next` are the maximum of 64.
     for number in 0..62 {
         manager.upload(with_steps(100 + number)).await.unwrap();
     }
     let next = manager.upload(with_steps(STEPS)).await.unwrap().hash;
-    // Soon after its upload, a module may still be activated. So it is not replaced.
+    // An upload evicts no recent module, because somebody may be about to activate it. Five minutes later, it does.
     let error = manager.upload(with_steps(300)).await.unwrap_err();
     assert_eq!(error, Error::NoRoom);
     tokio::time::sleep(Duration::from_secs(300)).await;

@@ -1,4 +1,9 @@
-//! Modules that are uploaded, activated and rolled back while the cluster serves.
+//! Tests modules that are uploaded, activated and rolled back while the cluster serves.
+//!
+//! The three nodes are in memory, and time is virtual. The module is tally (`tests/src/tally.rs`): a command is a name,
+//! and the response is the module's version and how often it has counted that name. `Tally::new` takes the version and
+//! the state version, which is the version of the data's format. `Tally::second()` is version 2, which migrates from
+//! and to state version 1.
 
 use crate::memory;
 
@@ -29,10 +34,12 @@ pub(crate) async fn leader(cluster: &Cluster) -> &Host {
     &cluster.hosts[&cluster.leader().await]
 }
 
+/// Returns the leader's module manager, which uploads and activates modules.
 pub(crate) async fn at_leader(cluster: &Cluster) -> ModuleManager {
     leader(cluster).await.group.modules().clone()
 }
 
+/// Returns a request to activate a module once all nodes have compiled it.
 pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
     ActivationRequest {
         hash,
@@ -44,6 +51,7 @@ pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
     }
 }
 
+/// Uploads and activates a module.
 pub(crate) async fn deploy(
     manager: &ModuleManager,
     module: &Tally,
@@ -70,6 +78,7 @@ pub(crate) async fn wait_until_ready(cluster: &Cluster, module: ModuleHash) {
     .await;
 }
 
+/// Returns the outcome with which this version of tally reports this count.
 pub(crate) fn success(version: u8, count: u64) -> Outcome {
     Outcome::Success { payload: counted(version, count) }
 }
@@ -77,6 +86,7 @@ pub(crate) fn success(version: u8, count: u64) -> Outcome {
 /// A client that counts names.
 struct Counter {
     client: ClientConnection,
+    /// The next request id.
     next: u64,
 }
 
@@ -146,24 +156,33 @@ async fn invalid_activation_is_not_proposed() {
         manager.upload(module.wasm()).await.unwrap();
     }
     let before = leader(&cluster).await.last_entry();
+
+    // A module with a different name does not fit the data.
     let error = manager.activate(&request(hash(&other_name))).await.unwrap_err();
     assert_eq!(error.code(), "module-name");
     let install = ActivationRequest { mode: Mode::Install, ..request(hash(&other_name)) };
     assert_eq!(manager.activate(&install).await.unwrap_err().code(), "module-not-empty");
+
+    // Neither does a state version without a migration.
     let error = manager.activate(&request(hash(&other_state))).await.unwrap_err();
     let Error::NoMigration { from, to, .. } = error else {
         panic!("{error}");
     };
     assert_eq!((from, to), (1, 3));
+
+    // A module that was never uploaded, and an empty one.
     let unknown = ModuleHash([9; 32]);
     let error = manager.activate(&request(unknown)).await.unwrap_err();
     assert_eq!(error, Error::Unknown(unknown));
     let error = manager.upload(b"\0asm\x01\0\0\0".to_vec()).await.unwrap_err();
     assert_eq!(error.code(), "module-rejected");
+
+    // The request expects to replace a module that is not active.
     let expected = Some(hash(&other_name));
     let late = ActivationRequest { expected, ..request(hash(&other_state)) };
     let error = manager.activate(&late).await.unwrap_err();
     assert_eq!(error, Error::Superseded { active: hash(&Tally::new(1, 1)) });
+
     assert_eq!(leader(&cluster).await.last_entry(), before);
     assert_eq!(counter.count("a").await, success(1, 2));
 }
@@ -183,9 +202,12 @@ async fn other_module_needs_an_empty_store_or_deletes_the_data() {
     let cluster = tally_cluster().await;
     let manager = at_leader(&cluster).await;
     let other = |version, name| Tally { name, ..Tally::new(version, 4) };
+    // The store is empty, so a module with any name is accepted.
     deploy(&manager, &other(4, "other")).await.unwrap();
     let mut counter = Counter::start(&cluster).await;
     assert_eq!(counter.count("a").await, success(4, 1));
+
+    // Now there is data. The next name needs a reinstall, which deletes it.
     let next = other(5, "third");
     let error = deploy(&manager, &next).await.unwrap_err();
     assert_eq!(error.code(), "module-name");
@@ -224,6 +246,7 @@ async fn new_leader_continues_an_upload() {
     let mut cluster = tally_cluster().await;
     let leader = cluster.leader().await;
     let manager = cluster.hosts[&leader].group.modules().clone();
+    // 900 KiB make four chunks.
     let module = Tally { padding: 900 << 10, ..Tally::second() };
     for host in cluster.hosts.values() {
         // With slow disks, each chunk gets its own log entry.
@@ -244,6 +267,8 @@ async fn new_leader_continues_an_upload() {
     let (interrupted, ()) = tokio::join!(uploading, interrupting);
     let error = interrupted.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown | Error::NotLeader(_)), "{error}");
+
+    // The new leader stores only the missing chunks.
     let disk = cluster.stop_node(leader).await;
     let uploaded = at_leader(&cluster).await.upload(module.wasm()).await.unwrap();
     assert_eq!(uploaded.chunks, 4);
@@ -366,7 +391,7 @@ async fn rollback_uses_the_available_migration() {
     cluster.wait_until_equal().await;
 }
 
-/// Returns all data of a node, except for the record that each entry changes.
+/// Returns all data of a node, except for [`keys::META`], which changes with each entry.
 fn data(host: &Host) -> Vec<(Vec<u8>, Vec<u8>)> {
     let view = host.group.state().view();
     let mut data = Vec::new();
@@ -380,9 +405,25 @@ fn data(host: &Host) -> Vec<(Vec<u8>, Vec<u8>)> {
     data
 }
 
+/// Checks that a node has logged one failed activation of `target`. Its lines come from `active`, because that module
+/// runs the migration of a rollback.
+fn assert_logged_failed_rollback(host: &Host, active: &Tally, target: &Tally) {
+    let failed = host.group.modules().module_log().failed_activations();
+    assert_eq!(failed.len(), 1);
+    assert_eq!(failed[0].module, hash(target));
+    let lines = &failed[0].lines;
+    assert!(lines.iter().all(|line| line.module == hash(active)), "{failed:?}");
+    let is_panic = |line: &LogLine| {
+        matches!(&line.event, Diagnostic::Panicked { file, line: 17, .. }
+            if file == "src/tally.rs")
+    };
+    assert_eq!(lines.iter().any(is_panic), active.migrate_down == PANICS, "{failed:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn failed_rollback_changes_no_data_and_tells_the_reason() {
     let one = Tally::new(1, 1);
+    // The code with which the migration back to version 1 ends, and the words that the error must have.
     for (migrate_down, reason) in [
         (PANICS, "panicked at src/tally.rs:17: it does not fit"),
         ("(unreachable)", "trapped: wasm-trap"),
@@ -405,22 +446,12 @@ async fn failed_rollback_changes_no_data_and_tells_the_reason() {
         assert_eq!(after, before);
         for host in cluster.hosts.values() {
             assert_eq!(active_module(host), hash(&active));
-            // Each node has logged the failure. The lines come from the active module.
-            let failed = host.group.modules().module_log().failed_activations();
-            assert_eq!(failed.len(), 1);
-            assert_eq!(failed[0].module, hash(&one));
-            let lines = &failed[0].lines;
-            assert!(lines.iter().all(|line| line.module == hash(&active)), "{failed:?}");
-            let is_panic = |line: &LogLine| {
-                matches!(&line.event, Diagnostic::Panicked { file, line: 17, .. }
-                    if file == "src/tally.rs")
-            };
-            assert_eq!(lines.iter().any(is_panic), migrate_down == PANICS, "{failed:?}");
+            assert_logged_failed_rollback(host, &active, &one);
         }
         assert_eq!(counter.count("a").await, success(2, 3));
         let metrics = leader(&cluster).await.metrics.encode();
-        let counted = r#"quorate_module_activations_total{outcome="module-migration-failed"} 1"#;
-        assert!(metrics.contains(counted), "{metrics}");
+        let sample = r#"quorate_module_activations_total{outcome="module-migration-failed"} 1"#;
+        assert!(metrics.contains(sample), "{metrics}");
         // A repaired module can be rolled back.
         let repaired = Tally { version: 3, migrate_down: "", ..active };
         deploy(&manager, &repaired).await.unwrap();

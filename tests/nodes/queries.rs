@@ -1,5 +1,7 @@
-//! Tests queries at nodes in memory: at a leader that was replaced, beyond the limit on running queries, and those that
-//! wait for a later entry.
+//! Tests three special cases of queries: the leader was replaced, too many queries run, and a query waits for the next
+//! log entry.
+//!
+//! The nodes are in memory with the module kv, and time is virtual.
 
 use crate::memory;
 
@@ -16,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 const CONSISTENCIES: [Consistency; 2] = [Consistency::Linearizable, Consistency::Stale];
 
+/// Reads the key `a` of the module kv.
 pub(crate) async fn query(client: &mut ClientConnection, consistency: Consistency) -> Outcome {
     client.send(ClientMessage::Query { correlation: 1, consistency, payload: get("a") }).await;
     client.answer().await.1
@@ -33,6 +36,7 @@ async fn late_acknowledgements_do_not_confirm_a_replaced_leader() {
     reader.create_with([2; 16], 3_600_000).await;
     sleep(STEP).await;
 
+    // The followers store a command, but their answers stay under way until a new leader has overwritten the value.
     followers().for_each(|node| cluster.network.delay_answers(node, old));
     writer.command(1, set("a", "old")).await;
     sleep(STEP).await;
@@ -41,6 +45,7 @@ async fn late_acknowledgements_do_not_confirm_a_replaced_leader() {
     writer.resume(&credentials).await;
     assert_eq!(writer.call(2, set("a", "new")).await, done());
 
+    // The old answers arrive while a query waits for the old leader to be confirmed.
     let deliver = async {
         for node in followers() {
             sleep(STEP).await;
@@ -64,6 +69,7 @@ async fn query_beyond_the_limit_is_overloaded_and_commands_continue() {
     client.create().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let limits = query::limits(&*host.group.state().view()).unwrap();
+    // Take the only slot for a query.
     let running = engine.query_runner(stored_modules::hash_of(KV), &limits.module);
     for consistency in CONSISTENCIES {
         let outcome = query(&mut client, consistency).await;
@@ -87,7 +93,8 @@ async fn waiting_query_ends_with_the_next_entry_and_also_without_one() {
     let mut reader = cluster.connect().await;
     let host = &cluster.hosts[&cluster.leader().await];
     let applied = || host.group.state().view().applied_index();
-    // Sends the reserved query that waits for an entry after `index`. Returns the virtual milliseconds until its answer.
+    // The query `quorate.after` is a long poll for the entry after `index`. The node answers it without the module.
+    // This closure sends it, and returns the virtual milliseconds until the answer.
     let mut wait = async |index: u64| {
         let began = Instant::now();
         let consistency = Consistency::Linearizable;

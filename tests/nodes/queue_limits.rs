@@ -1,6 +1,8 @@
 //! Limits on waiting commands and queries, for each session and for all sessions together.
 //!
-//! In some tests, the leader is isolated, so that it answers nothing.
+//! In some tests, the leader is isolated, so that it answers nothing. The nodes are in memory with the module kv.
+//! A *flooding* client sends as much as it may, and a *quiet* one sends little.
+//! `settle` waits until the node has handled all earlier messages, and fails if it has refused one.
 
 use crate::memory;
 
@@ -40,17 +42,15 @@ async fn commands_of_all_sessions_are_limited_in_bytes() {
         for _ in 1..=COMMANDS {
             outcomes.push(client.response().await);
         }
-        // A refusal arrives before the responses to earlier commands.
+        // A refusal overtakes the responses to earlier commands, so compare request ids, not the order of arrival.
         let (accepted, overloaded): (Vec<_>, Vec<_>) =
             outcomes.into_iter().partition(|(_, outcome)| *outcome == done());
         assert!(
             overloaded.iter().all(|(_, outcome)| matches!(outcome, Outcome::Overloaded { .. })),
             "{overloaded:?}"
         );
-        assert!(
-            accepted.iter().all(|(id, _)| overloaded.iter().all(|(other, _)| id < other)),
-            "a command was skipped"
-        );
+        let precedes_refusals = |id: &u64| overloaded.iter().all(|(other, _)| id < other);
+        assert!(accepted.iter().all(|(id, _)| precedes_refusals(id)), "a command was skipped");
         applied.extend(accepted);
         refused.extend(overloaded);
     }
@@ -90,13 +90,15 @@ async fn queries_of_all_sessions_are_limited_in_bytes() {
         let mut answered = Vec::new();
         for _ in 1..=QUERIES {
             let (correlation, outcome) = client.answer().await;
-            refused += usize::from(matches!(outcome, Outcome::Overloaded { .. }));
+            if is_overloaded(&outcome) {
+                refused += 1;
+            }
             answered.push(correlation);
         }
         answered.sort_unstable();
         assert_eq!(answered, [1, 2, 3, 4]);
     }
-    // The limit allows 74 queries.
+    // 64 MiB have room for 74 queries of 900,000 bytes.
     assert_eq!(refused, SESSIONS * QUERIES as usize - 74);
 
     // The queues are empty again.
@@ -108,13 +110,16 @@ async fn queries_of_all_sessions_are_limited_in_bytes() {
     ));
 }
 
+/// The timeout of sessions, which outlasts each test.
 const SESSION_MS: u32 = 600_000;
+/// Maximum number of waiting commands of a session, and also of its waiting queries.
 const PENDING_MAX: u64 = SESSION_PENDING_MAX as u64;
 
 fn is_overloaded(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Overloaded { .. })
 }
 
+/// Creates `count` sessions, each on its own connection.
 async fn sessions(host: &Host, count: u8) -> Vec<ClientConnection> {
     let mut clients = Vec::new();
     for number in 1..=count {
@@ -153,7 +158,7 @@ async fn commands_of_a_session_are_limited_in_number() {
         assert_eq!(client.response().await, (request, done()));
     }
     assert_eq!(other.response().await, (1, done()));
-    // The queue is empty again.
+    // The queue is empty again. `lowest_pending` lets the cluster drop the stored responses, which are limited too.
     client
         .send(ClientMessage::Command {
             request: RequestId(PENDING_MAX + 1),
@@ -168,8 +173,8 @@ async fn commands_of_a_session_are_limited_in_number() {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn commands_of_all_sessions_are_limited_in_number() {
-    // These sessions can reach the common limit together.
-    const FLOODING: u64 = (256 << 10) / PENDING_MAX;
+    // Number of sessions that together reach the common limit of 262,144 commands.
+    const FLOODING: u64 = 262_144 / PENDING_MAX;
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let host = &cluster.hosts[&leader];
@@ -178,8 +183,8 @@ async fn commands_of_all_sessions_are_limited_in_number() {
     quiet.create_with([0xff; 16], SESSION_MS).await;
     cluster.network.isolate(leader);
     for (number, client) in flooding.iter_mut().enumerate() {
-        // Leave space for one command.
-        let count = PENDING_MAX - u64::from(number as u64 == FLOODING - 1);
+        // The last session leaves space for one command.
+        let count = if number as u64 == FLOODING - 1 { PENDING_MAX - 1 } else { PENDING_MAX };
         for request in 1..=count {
             client.command(request, set("a", "1")).await;
         }
@@ -193,6 +198,7 @@ async fn commands_of_all_sessions_are_limited_in_number() {
     quiet.command(17, set("b", "1")).await;
     let (refused, outcome) = quiet.response().await;
     assert!(refused == 17 && is_overloaded(&outcome), "{outcome:?}");
+    // The quiet session has taken the space that the last flooding one had left.
     let last = flooding.last_mut().unwrap();
     last.command(PENDING_MAX, set("a", "1")).await;
     let (refused, outcome) = last.response().await;
@@ -220,26 +226,28 @@ fn query(correlation: u64) -> ClientMessage {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn queries_are_limited_in_number() {
-    const ASKING: u64 = 65_536 / PENDING_MAX;
+    // Number of sessions that together reach the common limit of 65,536 queries.
+    const FLOODING: u64 = 65_536 / PENDING_MAX;
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let host = &cluster.hosts[&leader];
-    let mut asking = sessions(host, ASKING as u8).await;
+    let mut flooding = sessions(host, FLOODING as u8).await;
     let mut other = host.connect().await;
     other.create_with([0xff; 16], SESSION_MS).await;
     cluster.network.isolate(leader);
-    for (number, client) in asking.iter_mut().enumerate() {
-        let count = PENDING_MAX - u64::from(number as u64 == ASKING - 1);
+    for (number, client) in flooding.iter_mut().enumerate() {
+        // The last session leaves space for one query.
+        let count = if number as u64 == FLOODING - 1 { PENDING_MAX - 1 } else { PENDING_MAX };
         for correlation in 1..=count {
             client.send(query(correlation)).await;
         }
         client.settle().await;
     }
     // This session has reached its own limit. All sessions together may have one more query.
-    asking[0].send(query(PENDING_MAX + 1)).await;
-    let (refused, outcome) = asking[0].answer().await;
+    flooding[0].send(query(PENDING_MAX + 1)).await;
+    let (refused, outcome) = flooding[0].answer().await;
     assert!(refused == PENDING_MAX + 1 && is_overloaded(&outcome));
-    // Now the common limit is reached.
+    // The other session sends that query, and its next one is refused.
     other.send(query(1)).await;
     other.settle().await;
     other.send(query(2)).await;

@@ -1,4 +1,7 @@
-//! Nodes and clients of other releases.
+//! Tests nodes and clients of older releases. Test names give the commit: `ed451dc` is 0.1.0, and `386b63d` is 0.1.1.
+//!
+//! A *level* is a version of the behaviour that all nodes share. A cluster raises it once all its nodes support the
+//! next one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +19,7 @@ use crate::memory::{Cluster, ModuleFaults, NodeSetup, nonce, wait_until};
 
 #[tokio::test(start_paused = true)]
 async fn operation_above_the_level_of_the_cluster_is_not_proposed() {
-    // A node that is alone of three has applied nothing, so it is at the first level.
+    // A node whose two peers never start has applied nothing, so it is at the first level.
     let mut cluster = Cluster::new(|_, _| ());
     cluster.start_node(1, MemoryDisk::new()).await;
     let consensus = cluster.hosts[&1].group.consensus();
@@ -31,9 +34,13 @@ async fn operation_above_the_level_of_the_cluster_is_not_proposed() {
 #[tokio::test(start_paused = true)]
 async fn new_node_of_an_older_release_gets_no_vote() {
     let next = quorate_engine::LEVEL + 1;
-    let faults: [Arc<ModuleFaults>; 2] = Default::default();
-    faults.iter().for_each(|faults| faults.level_max.store(next, Ordering::Relaxed));
-    let [of_others, of_new] = faults.clone();
+    // An injected fault makes all nodes claim to support the next level. Node 4 has its own switch for that, so that it
+    // can later play a node of an older release.
+    let of_others = Arc::<ModuleFaults>::default();
+    let of_new = Arc::<ModuleFaults>::default();
+    of_others.level_max.store(next, Ordering::Relaxed);
+    of_new.level_max.store(next, Ordering::Relaxed);
+    let node_4_faults = Arc::clone(&of_new);
     let mut cluster = Cluster::start_with(move |node, setup| {
         setup.inject(if node == 4 { &of_new } else { &of_others });
     })
@@ -43,10 +50,11 @@ async fn new_node_of_an_older_release_gets_no_vote() {
         matches!(levels, Ok(FeatureLevels { engine, .. }) if engine == next)
     })
     .await;
-    // The new node answers and has the whole log, as an older release does before it applies the log.
+    // Node 4 joins and gets the whole log. It has no vote yet, because the number of voters must stay odd.
     let new = cluster.join(None).await;
     cluster.wait_until_equal().await;
-    faults[1].level_max.store(0, Ordering::Relaxed);
+    // Node 4 now claims only its real level (0 turns the fault off). Then node 5 joins. Normally both would get a vote.
+    node_4_faults.level_max.store(0, Ordering::Relaxed);
     let token = cluster.invite(None).await;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
     cluster.try_start_node(new + 1, MemoryDisk::new(), join).await.unwrap();
@@ -54,7 +62,7 @@ async fn new_node_of_an_older_release_gets_no_vote() {
     let membership = cluster.hosts[&1].group.consensus().membership();
     assert_eq!(membership.voters.newest(), [1, 2, 3].into());
 
-    faults[1].level_max.store(next, Ordering::Relaxed);
+    node_4_faults.level_max.store(next, Ordering::Relaxed);
     cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
 }
 
@@ -66,6 +74,7 @@ async fn client_of_ed451dc_continues_its_session() {
     let message =
         ClientMessage::ContinueSession { session, secret, nonce: nonce(7), received: None };
     let mut frame = message.encode().unwrap();
+    // That release did not send the last field, `received`, which has 16 bytes.
     frame.truncate(frame.len() - 16);
     let mut client = cluster.connect().await;
     client.send_frame(frame).await;

@@ -1,4 +1,8 @@
-//! Requests to clients, and linearizable queries.
+//! Tests requests from the cluster to its clients, and linearizable queries.
+//!
+//! The single node is in memory. Its module kv sends a request to each client that watches a key: one with the current
+//! value, and one for each change. Requests and commands are numbered separately, both from 1. `create_with` takes a
+//! creation key, which makes a repeat return the same session, and a timeout in milliseconds.
 
 use crate::memory;
 
@@ -8,7 +12,8 @@ use memory::{Host, done, get, linearizable_query, notification, rejection, set, 
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{ClientMessage, ReceivedRequest, RejectReason, ServerMessage};
 
-/// Watches a key, and changes it.
+/// Sets and watches the key `k` with commands 1 and 2, and acknowledges request 1. Then sends `changes` more commands
+/// that change the key, without waiting.
 async fn watch_changes(client: &mut memory::ClientConnection, changes: u64) {
     assert_eq!(client.call(1, set("k", "0")).await, done());
     client.command(2, watch("k")).await;
@@ -31,6 +36,7 @@ async fn requests_arrive_in_order_and_are_acknowledged_together() {
     let (host, mut client) = Host::with_client().await;
     client.create().await;
     watch_changes(&mut client, 30).await;
+    // The id of the newest request. Request n + 1 reports change n.
     let mut last = 1;
     let mut answered = 0;
     while last < 31 || answered < 30 {
@@ -49,13 +55,14 @@ async fn requests_arrive_in_order_and_are_acknowledged_together() {
         }
     }
     let before = host.last_entry();
-    // Only the first of these acknowledgements needs a log entry.
+    // The first acknowledgement covers request 31, the only open one. The others change nothing, and need no log entry.
     for up_to in [u64::MAX, 5, 0, u64::MAX, 31] {
         let up_to = RequestId(up_to);
         client.send(ClientMessage::Acknowledge { up_to }).await;
     }
     client.settle().await;
     assert_eq!(client.call(33, get("k")).await, value("30"));
+    // At most one entry for the acknowledgements, and one for command 33.
     assert!(host.last_entry() <= before + 2);
 }
 
@@ -76,9 +83,9 @@ async fn unacknowledged_requests_are_repeated() {
     }
 }
 
-/// The cluster continues with an old copy of its data, which lacks request 2. Then it sends another
-/// request
-/// 2.
+/// A client receives request 2. Then the node restarts with an old copy of its data, which lacks that request. When the
+/// client continues its session, it names the last request that it has received. The node must refuse the client, even
+/// after it has sent a different request with the id 2.
 #[tokio::test(start_paused = true)]
 async fn client_learns_that_the_cluster_has_older_data() {
     let (host, mut client) = Host::with_client().await;
@@ -94,11 +101,11 @@ async fn client_learns_that_the_cluster_has_older_data() {
 
     let host = Host::start(old).await;
     let mut client = host.connect().await;
-    // Before the cluster sends another request 2.
+    // The cluster has not sent its new request 2 yet.
     client.send(credentials.continuation(Some(received))).await;
     assert_eq!(rejection(client.next().await), RejectReason::HistoryLost);
     let mut other = host.resume(&credentials).await;
-    // The new request needs another timestamp.
+    // Only their timestamps tell the two requests apart, so let time pass.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let new = change(&mut other, 4, "new").await;
     assert_eq!(new.request, received.request);
@@ -112,7 +119,7 @@ async fn client_learns_that_the_cluster_has_older_data() {
     }
 }
 
-/// Changes the watched key, and returns the request.
+/// Changes the watched key with the command number `command`. Returns the request that reports the change.
 async fn change(
     client: &mut memory::ClientConnection,
     command: u64,

@@ -1,4 +1,6 @@
-//! Nodes that start with a copy of a data directory.
+//! Tests nodes that start with a copy of a data directory, such as a restored image of a disk.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
 
 use crate::memory;
 
@@ -25,7 +27,9 @@ struct OldCopy {
     cluster: Cluster,
     client: ClientConnection,
     node: u64,
+    /// The copy.
     old: MemoryDisk,
+    /// The original disk, with all acknowledged entries.
     newest: MemoryDisk,
 }
 
@@ -79,7 +83,8 @@ async fn old_copy_that_started_alone_gets_no_entries() {
     assert!(others.all(|(_, host)| !host.has_failed()));
 }
 
-/// The hint for an older copy is to start the newest data directory, which would run the node twice.
+/// Two errors fit here: the copy is old, and its node runs. `OlderCopy` would be the wrong choice. It tells the
+/// operator to start the newest data directory, which already runs.
 #[tokio::test(start_paused = true)]
 async fn older_copy_learns_that_its_node_runs() {
     let OldCopy { mut cluster, node, old, newest, .. } = OldCopy::create().await;

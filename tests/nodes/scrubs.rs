@@ -1,4 +1,7 @@
-//! Nodes scrub their files, and stop if they find damage.
+//! Tests that a node stops if it finds damage in its data file.
+//!
+//! It finds damage in a *scrub*, a periodic read of the whole file, or in a consistency check, which compares the data
+//! with that of the other nodes. The nodes are in memory with the module kv, and time is virtual.
 
 use crate::memory;
 
@@ -9,13 +12,14 @@ use quorate_node::StartError;
 use quorate_storage::state::OpenError;
 
 const FILE: &str = "state.redb";
-/// Longer than the pause before a scrub, and the scrub.
+/// Long enough for the next scrub to start and finish.
 const SCRUB_TIME: Duration = Duration::from_secs(900);
 /// Default interval at which nodes compare their data.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Tests find this value in the file.
 const VALUE: &str = "no client reads this value while it is damaged";
 
+/// Returns the offset of each copy of [`VALUE`].
 fn positions(file: &[u8]) -> Vec<usize> {
     let windows = file.windows(VALUE.len()).enumerate();
     let found = windows.filter(|(_, window)| *window == VALUE.as_bytes());
@@ -33,8 +37,9 @@ fn damage(host: &Host) {
     });
 }
 
-/// Damages a value. The node finds the damage during a scrub, or if `check_interval` is not zero,
-/// while it compares its data with other nodes.
+/// Damages a value on one node. Checks that this node stops, that the others go on, and that it cannot start again.
+///
+/// A `check_interval` of zero turns consistency checks off, so that a scrub must find the damage.
 async fn damaged_node_stops(is_leader: bool, check_interval: Duration) {
     let mut cluster = Cluster::start_with(move |_, setup| {
         setup.settings.tuning.consistency_check_interval = check_interval;
@@ -55,8 +60,9 @@ async fn damaged_node_stops(is_leader: bool, check_interval: Duration) {
     })
     .await;
 
-    // The whole test is shorter than the pause before the first scrub, unless it waits for a scrub.
+    // Time to find the damage. With consistency checks it is so short that no scrub can find the damage first.
     let time = if check_interval.is_zero() { SCRUB_TIME } else { 4 * check_interval };
+    // Without damage, no node stops within that time.
     for request in 2..6 {
         assert_eq!(client.call(request, set("warm", &format!("value {request}"))).await, done());
         tokio::time::sleep(time / 4).await;
@@ -68,6 +74,8 @@ async fn damaged_node_stops(is_leader: bool, check_interval: Duration) {
     assert!(cluster.hosts[&damaged].has_failed());
     let (fault, disk) = cluster.fail_node(damaged).await;
     assert!(fault.message.starts_with(FILE) && fault.message.contains("damaged"), "{fault}");
+
+    // The other nodes still have the right value, and keep running.
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(6, set("other", "value")).await, done());
     assert_eq!(client.call(7, get("cold")).await, value(VALUE));

@@ -1,8 +1,11 @@
 //! Tests seats: a node that has lost its disk replaces itself, without an operator.
 //!
-//! A seat is a stable number in a node's configuration. An empty node asks the leader for the next id of its seat. It gets
-//! one after the former node has been silent for 30 s. The id modulo 1,000 is the seat, so node 2 is followed by node 1002.
-//! Until it has an id, a node runs under the number of its seat. Then it restarts, copies the data, and takes over the vote.
+//! A seat is a stable number in a node's configuration, and equals the node's id modulo 1,000. An empty node asks the
+//! leader for a new id in its seat, and is *admitted* once the former node has been silent for 30 s. A new id is higher
+//! than all earlier ones: if seat 2 and then seat 1 lose their disks, their *successors* are the nodes 1002 and 2001.
+//!
+//! Until it has an id, a node runs under the number of its seat. Then it restarts, copies the data, and takes over the
+//! vote. A *closed* seat, such as that of a removed node, admits nobody until an operator opens it.
 //!
 //! The nodes are in memory with the module kv, and time is virtual.
 
@@ -26,13 +29,15 @@ use crate::memory::{Cluster, NODES, NodeSetup, done, get, set, value, wait_until
 /// Longer than a node must be silent to lose its seat.
 const LONG_SILENCE: Duration = Duration::from_secs(40);
 
+/// Gives a node its seat, and the name and addresses of that seat.
+fn configure_seat(node: NodeId, setup: &mut NodeSetup) {
+    setup.settings.seat = Some(seat_of(node));
+    setup.settings.member = settings(seat_of(node), NODES).member;
+}
+
 /// Starts three seats, with a key in their data and node 1 as the leader.
 async fn start() -> Cluster {
-    let cluster = Cluster::start_with(|node, setup| {
-        setup.settings.seat = Some(seat_of(node));
-        setup.settings.member = settings(seat_of(node), NODES).member;
-    })
-    .await;
+    let cluster = Cluster::start_with(configure_seat).await;
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     cluster.make_leader(1).await;
@@ -51,7 +56,7 @@ fn is_admitted(cluster: &Cluster, seat: u64) -> bool {
 }
 
 /// Waits until the empty node in a seat has got an id, and stops it. Returns the id and the disk.
-async fn admission(cluster: &mut Cluster, seat: u64) -> (NodeId, MemoryDisk) {
+async fn stop_once_admitted(cluster: &mut Cluster, seat: u64) -> (NodeId, MemoryDisk) {
     wait_until("the node gets an id", || is_admitted(cluster, seat)).await;
     let disk = cluster.stop_node(seat).await;
     (id_in_seat(&disk, seat).unwrap(), disk)
@@ -59,7 +64,7 @@ async fn admission(cluster: &mut Cluster, seat: u64) -> (NodeId, MemoryDisk) {
 
 /// Waits until the empty node in a seat has got an id, and restarts it under that id, as `quorate serve` does.
 async fn take_seat(cluster: &mut Cluster, seat: u64) -> NodeId {
-    let (node, disk) = admission(cluster, seat).await;
+    let (node, disk) = stop_once_admitted(cluster, seat).await;
     cluster.start_node(node, disk).await;
     node
 }
@@ -70,6 +75,13 @@ async fn assert_waits(cluster: &Cluster, seat: u64, why: &str) {
     assert!(!is_admitted(cluster, seat));
     let problem = cluster.hosts[&seat].group.health().problem.unwrap();
     assert!(problem.contains(why), "{problem}");
+}
+
+/// Makes the stopped node in a seat the only member of a new cluster, like `quorate repair quorum`.
+async fn repair_quorum(disk: &MemoryDisk, seat: u64) {
+    let seed = 1000 + seat;
+    let survivor = Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(seed, 0));
+    survivor.await.unwrap().begin_cluster().await.unwrap();
 }
 
 /// Makes the node the leader, and reads the key that [`start`] has set.
@@ -94,7 +106,7 @@ async fn each_seat_in_turn_replaces_itself() {
         cluster.wait_for_members(&voters).await;
     }
     assert_has_data(&cluster, 3002).await;
-    // An invited node does not get the next id of seat 3.
+    // An invited node does not get 3003, because that id belongs to seat 3.
     assert_eq!(cluster.invite(None).await.node, 3004);
 }
 
@@ -102,7 +114,7 @@ async fn each_seat_in_turn_replaces_itself() {
 async fn successor_votes_and_is_ready_only_with_the_data() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;
-    let (node, disk) = admission(&mut cluster, 2).await;
+    let (node, disk) = stop_once_admitted(&mut cluster, 2).await;
 
     // The successor gets no entries, so the former node keeps the vote.
     cluster.network.lose_calls(Some(Kind::AppendStream));
@@ -118,7 +130,7 @@ async fn successor_votes_and_is_ready_only_with_the_data() {
     cluster.network.lose_calls(None);
     wait_until("the node is ready", || successor.missing_vote().is_none()).await;
     assert_eq!(successor.consensus().membership().voters.all(), [1, 3, 1002].into());
-    // The leader has called node 2 at this address all the time.
+    // The leader's calls for node 2 have reached node 1002. That stops no node, and is no sign of another cluster.
     assert!(cluster.hosts.values().all(|host| !host.has_failed()));
     assert!(cluster.hosts.values().all(|host| host.group.other_cluster().is_none()));
 }
@@ -132,7 +144,7 @@ async fn seat_of_an_answering_node_is_not_given_away() {
     let elsewhere = |setup: &mut NodeSetup| setup.settings.member = settings(9, NODES).member;
     cluster.try_start_node(2, MemoryDisk::new(), elsewhere).await.unwrap();
     assert_waits(&cluster, 2, "node 2 is replaced when it has been silent for 30 s").await;
-    // A new leader has not heard the node yet.
+    // A new leader has not heard from node 2 before, but must not take that for silence.
     cluster.make_leader(3).await;
     assert_waits(&cluster, 2, "silent for 30 s").await;
     assert!(!original.has_failed());
@@ -142,9 +154,10 @@ async fn seat_of_an_answering_node_is_not_given_away() {
 async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;
-    let (node, disk) = admission(&mut cluster, 2).await;
+    let (node, disk) = stop_once_admitted(&mut cluster, 2).await;
 
-    // Pretend that the answer was lost. The node asks again, and gets the same id even from a new leader.
+    // Pretend that the answer was lost, by removing the file with the new id. The node asks again, and gets the same id
+    // even from a new leader.
     disk.remove("admitted").unwrap();
     let before_the_log = disk.copy();
     cluster.make_leader(3).await;
@@ -165,7 +178,7 @@ async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
 async fn successor_that_loses_its_disk_too_passes_its_task_on() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;
-    admission(&mut cluster, 2).await;
+    stop_once_admitted(&mut cluster, 2).await;
     cluster.start_node(2, MemoryDisk::new()).await;
     assert_eq!(take_seat(&mut cluster, 2).await, 2002);
     cluster.wait_for_members(&[1, 3, 2002]).await;
@@ -176,7 +189,8 @@ async fn successor_is_removed_if_the_former_self_returns_in_its_place() {
     let mut cluster = start().await;
     let former = cluster.kill_node(2).await;
     cluster.start_node(2, MemoryDisk::new()).await;
-    admission(&mut cluster, 2).await;
+    stop_once_admitted(&mut cluster, 2).await;
+    // The old disk returns before the successor has started under its new id.
     cluster.start_node(2, former).await;
     sleep(LONG_SILENCE).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
@@ -184,12 +198,10 @@ async fn successor_is_removed_if_the_former_self_returns_in_its_place() {
     assert_has_data(&cluster, 2).await;
 }
 
+/// A founder is one of the first members. A new leader asks each of them which feature levels it supports.
 #[tokio::test(start_paused = true)]
 async fn founder_that_is_lost_before_it_tells_its_levels_is_replaced() {
-    let mut cluster = Cluster::new(|node, setup| {
-        setup.settings.seat = Some(seat_of(node));
-        setup.settings.member = settings(seat_of(node), NODES).member;
-    });
+    let mut cluster = Cluster::new(configure_seat);
     cluster.network.lose_calls(Some(Kind::Levels));
     for seat in 1..=NODES {
         cluster.start_node(seat, MemoryDisk::new()).await;
@@ -234,7 +246,7 @@ async fn cluster_grows_by_open_seats() {
         assert_waits(&cluster, seat, "the seat is not open").await;
         cluster.hosts[&1].group.members().open_seat(seat).await.unwrap();
         let group = &cluster.hosts[&seat].group;
-        // Node 4 is a spare, and needs no vote.
+        // Node 4 is ready without a vote, because the number of voters stays odd.
         wait_until("the node is ready", || group.missing_vote().is_none()).await;
     }
     cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
@@ -256,8 +268,7 @@ async fn two_lost_disks_wait_for_a_repair() {
     assert_waits(&cluster, 1, "not part of a cluster").await;
 
     // A repair makes node 3 a cluster of its own, in which the other seats are closed.
-    let survivor = Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1003, 0));
-    survivor.await.unwrap().begin_cluster().await.unwrap();
+    repair_quorum(&disk, 3).await;
     cluster.start_node(3, disk).await;
     for seat in [1, 2] {
         assert_waits(&cluster, seat, "the seat is not open").await;
@@ -279,9 +290,7 @@ async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
 
     // By mistake, the operator repairs two nodes, which gives two clusters.
     for (seat, disk) in disks.into_iter().take(2) {
-        let survivor =
-            Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1000 + seat, 0));
-        survivor.await.unwrap().begin_cluster().await.unwrap();
+        repair_quorum(&disk, seat).await;
         cluster.start_node(seat, disk).await;
     }
     let notices = |seat| cluster.hosts[&seat].group.other_cluster().is_some();

@@ -1,4 +1,8 @@
-//! Operators list, show and close sessions.
+//! Tests how operators list, show and close sessions.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! A *request* is a message from the cluster to a client. `sessions(None, 1000)` lists up to 1,000 sessions, from the
+//! first one on. The field `live` of a session has what only the leader knows, such as its connection.
 
 use crate::memory;
 
@@ -13,6 +17,7 @@ use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
 use quorate_protocol::{Capabilities, SessionId};
 use quorate_storage::memory_disk::MemoryDisk;
 
+/// Creates a session with a timeout of 5 s and the capability `role=worker`. `key` fills its creation key.
 async fn create_with_capability(client: &mut ClientConnection, key: u8) -> SessionId {
     client.send(creation([key; 16], 5_000, &[("role", "worker")])).await;
     match client.next().await {
@@ -29,7 +34,7 @@ fn error_code<T: std::fmt::Debug>(result: Result<T, HttpError>) -> String {
     result.unwrap_err().code().to_owned()
 }
 
-async fn expect_close(client: &mut ClientConnection) {
+async fn expect_close_by_operator(client: &mut ClientConnection) {
     let closed = ServerMessage::SessionClosed {
         reason: SessionCloseReason::ClosedByAdministrator,
         leader: None,
@@ -38,7 +43,7 @@ async fn expect_close(client: &mut ClientConnection) {
     assert_eq!(client.frame().await, None);
 }
 
-async fn is_gone(client: &mut ClientConnection, credentials: &SessionCredentials) {
+async fn assert_gone(client: &mut ClientConnection, credentials: &SessionCredentials) {
     let answer = client.try_resume(credentials).await;
     let is_expired = matches!(
         answer,
@@ -62,7 +67,8 @@ async fn sessions_are_listed_in_pages_by_id() {
     assert_eq!((ids(&whole.sessions), whole.next), (expected.clone(), None));
     assert_eq!(whole.applied_index, host.state().0);
 
-    let (mut after, mut found) = (None, Vec::new());
+    let mut after = None;
+    let mut found = Vec::new();
     for length in [2, 2, 1] {
         let page = host.group.sessions(after, 2).await.unwrap();
         assert_eq!(page.sessions.len(), length);
@@ -76,8 +82,8 @@ async fn sessions_are_listed_in_pages_by_id() {
 async fn session_is_shown_with_its_commands_and_requests() {
     let (host, mut client) = Host::with_client().await;
     let session = create_with_capability(&mut client, 1).await;
-    // The client watches the key, so it gets a request for its own command. It does not acknowledge
-    // it.
+    // The client watches the key, so setting it brings both a response and a request. The client does not acknowledge
+    // the request.
     assert_eq!(client.call(1, watch("a")).await, done());
     client.command(2, set("a", "1")).await;
     let arrived = [client.next().await, client.next().await];
@@ -93,6 +99,7 @@ async fn session_is_shown_with_its_commands_and_requests() {
     assert_eq!((shown.lowest_pending, shown.cached_responses), (1, 2));
     assert_eq!(shown.pending_requests, 1);
     assert!(shown.cached_bytes > 0 && shown.pending_request_bytes > 0);
+    // The virtual clock starts at this time.
     assert!(shown.created_at.starts_with("2023-11-14T22:"), "{shown:?}");
     let live = shown.live.unwrap();
     assert_eq!(live.connection, Some(client.id.number()));
@@ -123,10 +130,10 @@ async fn closed_session_is_gone_and_its_client_is_told() {
     let mut other = host.connect().await;
     other.create().await;
     host.group.close_session(credentials.session).await.unwrap();
-    expect_close(&mut client).await;
+    expect_close_by_operator(&mut client).await;
     let page = host.group.sessions(None, 1000).await.unwrap();
     assert!(!ids(&page.sessions).contains(&credentials.session.to_string()));
-    is_gone(&mut host.connect().await, &credentials).await;
+    assert_gone(&mut host.connect().await, &credentials).await;
     let again = host.group.close_session(credentials.session).await;
     assert_eq!(error_code(again), "no-session");
     let metrics = host.metrics.encode();
@@ -164,8 +171,8 @@ async fn session_that_its_client_just_continued_is_not_closed() {
     let credentials = client.create().await;
     let mut newer = host.connect().await;
     newer.send(credentials.continuation(None)).await;
-    // The gateway proposes to continue the session. The entry is applied after the close is
-    // proposed.
+    // Let the gateway propose the continuation, but not apply it yet. The close is then meant for the older connection,
+    // but follows the continuation in the log.
     tokio::task::yield_now().await;
     let closed = host.group.close_session(credentials.session).await;
     assert_eq!(error_code(closed), "session-continued");
@@ -174,7 +181,7 @@ async fn session_that_its_client_just_continued_is_not_closed() {
     assert_eq!(newer.call(1, set("a", "1")).await, done());
     // A second request closes the session.
     host.group.close_session(credentials.session).await.unwrap();
-    expect_close(&mut newer).await;
+    expect_close_by_operator(&mut newer).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,7 +208,7 @@ async fn follower_shows_sessions_but_cannot_close_them() {
     assert!(leading.group.session(credentials.session).await.is_ok());
 
     leading.group.close_session(credentials.session).await.unwrap();
-    expect_close(&mut client).await;
+    expect_close_by_operator(&mut client).await;
     cluster.wait_until_equal().await;
     assert!(following.group.session(credentials.session).await.is_err());
 }

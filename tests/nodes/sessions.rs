@@ -1,4 +1,8 @@
-//! Sessions of protocol version 2.
+//! Tests the sessions of protocol version 2.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
+//! `create_with` takes a creation key, which makes a repeat return the same session, and a timeout in milliseconds. A
+//! timeout of 0 means the default. `settle` sends a keep-alive, and waits for its answer.
 
 use crate::memory;
 
@@ -71,12 +75,12 @@ async fn guesses_of_session_ids_are_limited() {
         }
         client.disconnect().await;
     }
-    // Almost no virtual time has passed.
+    // Almost no virtual time has passed, so all guesses count against the limit of one second.
     assert!(expired >= 1000 && overloaded > expired, "{expired}, {overloaded}");
     assert_eq!(host.last_entry(), before);
     assert_eq!(owner.call(2, set("a", "2")).await, done());
 
-    // The limit is for one second.
+    // In the next second, the node answers guesses again.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut client = host.connect().await;
     assert_eq!(rejection(client.ask(guess(u32::MAX)).await), RejectReason::SessionExpired);
@@ -164,7 +168,7 @@ async fn pause_of_the_leader_does_not_expire_sessions() {
     let (host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 5_000).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // The clock jumps, as after a pause of the process.
+    // The clock jumps, as after a pause of the process. The session keeps the two seconds that it had left.
     tokio::time::advance(Duration::from_secs(60)).await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(host.sessions().await.len(), 1);
@@ -265,10 +269,10 @@ async fn responses_have_the_order_of_the_commands() {
     for request in 1..=500 {
         assert_eq!(client.response().await, (request, done()));
     }
-    let answer = value("500");
-    assert_eq!(client.call(501, get("a")).await, answer);
+    assert_eq!(client.call(501, get("a")).await, value("500"));
 }
 
+/// `Void` gives up a request id, so that the commands after it can run.
 #[tokio::test(start_paused = true)]
 async fn void_replaces_a_command_that_is_too_large() {
     let (_host, mut client) = Host::with_client().await;
@@ -290,44 +294,51 @@ async fn commands_beyond_the_limit_are_refused_in_order() {
     client.create().await;
     // The commands have 8 MB, and a session may have 4 MiB in the queue.
     let value = "v".repeat(500_000);
-    let mut next = 1;
-    let mut refused = 0;
-    while next <= 16 {
-        for request in next..=16 {
+    let mut last_executed = 0;
+    let mut rounds_with_refusals = 0;
+    // Each round sends all commands that have not run yet.
+    while last_executed < 16 {
+        let remaining = last_executed + 1..=16;
+        for request in remaining.clone() {
             client.command(request, set("a", &value)).await;
         }
-        let mut executed = next - 1;
         let mut is_refused = false;
-        for _ in next..=16 {
+        for _ in remaining {
             let (request, outcome) = client.response().await;
             match outcome {
                 Outcome::Success { .. } => {
-                    assert_eq!(request, executed + 1, "a command was skipped");
-                    executed = request;
+                    assert_eq!(request, last_executed + 1, "a command was skipped");
+                    last_executed = request;
                 }
                 Outcome::Overloaded { .. } => is_refused = true,
                 other => panic!("unexpected: {other:?}"),
             }
         }
-        refused += u32::from(is_refused);
-        next = executed + 1;
-        assert!(refused < 16, "no progress");
+        if is_refused {
+            rounds_with_refusals += 1;
+        }
+        assert!(rounds_with_refusals < 16, "no progress");
     }
-    assert!(refused > 0, "nothing was refused");
+    assert!(rounds_with_refusals > 0, "nothing was refused");
 }
 
-/// Clients send unanswered commands again.
+/// Clients send unanswered commands again. A refused command normally holds back all later ones, but a refused
+/// repetition must not, because the original is still in the queue.
 #[tokio::test(start_paused = true)]
 async fn refused_repetition_does_not_block_later_commands() {
     let (_host, mut client) = Host::with_client().await;
     client.create().await;
     let value = "v".repeat(900_000);
+    // Four of these commands fill the 4 MiB of the queue.
     for request in [1, 2, 3, 4, 1] {
         client.command(request, set("a", &value)).await;
     }
     let mut refused = 0;
     for _ in 0..5 {
-        refused += u32::from(matches!(client.response().await.1, Outcome::Overloaded { .. }));
+        let (_, outcome) = client.response().await;
+        if matches!(outcome, Outcome::Overloaded { .. }) {
+            refused += 1;
+        }
     }
     assert_eq!(refused, 1, "the repetition does not fit into the queue");
     let next = ClientMessage::Command {
@@ -339,7 +350,7 @@ async fn refused_repetition_does_not_block_later_commands() {
     assert_eq!(client.response().await, (5, done()));
 }
 
-/// A client that knows the creation key of a session can take it over.
+/// A creation key must stay secret, because a client that knows it can take over the session.
 #[tokio::test(start_paused = true)]
 async fn no_file_holds_a_creation_key() {
     let key = *b"the creation key";
@@ -373,13 +384,14 @@ async fn second_session_of_a_connection_replaces_the_first() {
 async fn invalid_frame_closes_only_its_connection() {
     let (host, mut good) = Host::with_client().await;
     let credentials = good.create().await;
+    // A valid frame starts with `zraft`, the protocol version, and the tag of the message.
     for frame in [&b""[..], b"zraft", b"zraft\x00\x01", b"zraft\xff\x01", b"GET /"] {
         let mut bad = host.connect().await;
         bad.send_frame(frame.to_vec()).await;
         while bad.frame().await.is_some() {}
     }
     assert_eq!(good.call(1, set("a", "1")).await, done());
-    // The session of the closed connection can be continued.
+    // An unknown tag closes a connection that has a session, too. But the session can be continued.
     good.send_frame(b"zraft\x02\xff".to_vec()).await;
     while good.frame().await.is_some() {}
     host.resume(&credentials).await;
@@ -387,19 +399,20 @@ async fn invalid_frame_closes_only_its_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn connection_without_a_session_is_closed_after_a_minute() {
-    let (host, mut member) = Host::with_client().await;
-    member.create_with([1; 16], 120_000).await;
+    let (host, mut with_session) = Host::with_client().await;
+    with_session.create_with([1; 16], 120_000).await;
     let mut idle = host.connect().await;
     tokio::time::sleep(Duration::from_millis(59_900)).await;
     assert!(idle.is_silent());
     assert_eq!(idle.frame().await, None);
-    member.settle().await;
+    with_session.settle().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn too_many_capabilities_are_rejected() {
     let (host, mut client) = Host::with_client().await;
-    // The encoder refuses so many capabilities.
+    // The encoder refuses more than 128 capabilities, so build `CreateSession` by hand: version and tag, nonce,
+    // creation key, timeout, and 129 keys with empty values.
     let mut frame = b"zraft\x02\x01".to_vec();
     frame.extend(1_i64.to_be_bytes());
     frame.extend([1; 16]);
@@ -428,7 +441,7 @@ async fn node_without_its_log_refuses_to_start() {
     assert!(error.to_string().contains("raft.redb"), "{error}");
 }
 
-/// zio-raft's clients repeat a request with a new nonce, and ignore answers with an older one.
+/// Clients of the library zio-raft repeat a request with a new nonce, and ignore answers with an older one.
 #[tokio::test(start_paused = true)]
 async fn repeated_request_for_a_session_is_answered_with_the_newest_nonce() {
     let cluster = Cluster::start().await;

@@ -1,4 +1,7 @@
 //! The simulator for module authors reads snapshots of nodes.
+//!
+//! The node is in memory, with the module kv. A client that watches a key gets a *request* from the cluster with each
+//! value.
 
 use crate::memory;
 
@@ -14,6 +17,7 @@ use quorate_sim::{Failure, Refusal, Sim};
 #[tokio::test(start_paused = true)]
 async fn simulator_continues_with_a_snapshot_of_a_node() {
     let (host, mut client) = Host::with_client().await;
+    // The arguments are an arbitrary creation key, and the timeout in milliseconds.
     let credentials = client.create_with([1; 16], 600_000).await;
     for request in 1..=50 {
         let key = format!("key {request}");
@@ -57,6 +61,7 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
     // The session continues, and gets a request for the watched key.
     let session = SessionId::from_bytes(credentials.session.0);
     assert_eq!(sim.sessions(), [session]);
+    // The simulator knows that request id 51 belongs to a different command.
     let conflict = Err(Failure::Refused(Refusal::Conflict));
     assert_eq!(sim.send_bytes(session, 51, &set("key 7", "x")), conflict);
     sim.call_bytes(session, &set("key 7", "other")).unwrap();

@@ -1,4 +1,8 @@
-//! Commands and queries that nodes send for users.
+//! Tests the commands and queries that a node sends to the leader for a *user*, whose login token it has checked.
+//!
+//! The tests play that node. The module is till (`tests/src/till.rs`): the command `c` increments a number, the query
+//! `c` reads it, and `w` returns the user. `till(true)` and `start(true)` have the exports for users, and `till(false)`
+//! lacks them.
 
 use std::time::Duration;
 
@@ -15,10 +19,12 @@ use crate::live::start;
 use crate::memory::ClientConnection;
 use crate::modules::leader;
 
-fn json(id: &str) -> String {
+/// Returns the user as the module sees it.
+fn user_json(id: &str) -> String {
     format!(r#"{{"id":"{id}","claims":{{}}}}"#)
 }
 
+/// Returns a command of the user `id`, with an idempotency key made of the byte `key`.
 pub(crate) fn command(id: &str, key: u8, letter: &str) -> UserMessage {
     UserMessage::Command {
         correlation: 7,
@@ -26,7 +32,7 @@ pub(crate) fn command(id: &str, key: u8, letter: &str) -> UserMessage {
         lifetime: KeyLifetime::Hours,
         fingerprint: [0; 16],
         module: hash_of(&till(true)).0,
-        user: json(id),
+        user: user_json(id),
         payload: format!("{letter:?}").into_bytes(),
     }
 }
@@ -34,7 +40,7 @@ pub(crate) fn command(id: &str, key: u8, letter: &str) -> UserMessage {
 fn query(id: &str, letter: &str) -> UserMessage {
     UserMessage::Query {
         correlation: 7,
-        user: json(id),
+        user: user_json(id),
         payload: format!("{letter:?}").into_bytes(),
     }
 }
@@ -66,7 +72,7 @@ async fn only_nodes_name_users() {
     }
     let mut node = cluster.connect_as(Caller::node()).await;
     assert_eq!(send(&mut node, query("ann", "c")).await, success("0"));
-    assert_eq!(send(&mut node, query("ann", "w")).await, success(&json("ann")));
+    assert_eq!(send(&mut node, query("ann", "w")).await, success(&user_json("ann")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,6 +85,7 @@ async fn module_without_the_exports_runs_nothing_for_users() {
         *module = hash_of(&till(false)).0;
     }
     for message in [message, query("ann", "c")] {
+        // 13 is the trap `no-such-export`.
         assert_eq!(send(&mut node, message).await, Outcome::Trapped { code: 13 });
     }
 }
@@ -90,6 +97,8 @@ async fn dry_run_repeats_the_commands_of_users_and_not_their_queries() {
     assert_eq!(send(&mut node, command("ann", 1, "c")).await, success("1"));
     assert_eq!(send(&mut node, query("ann", "c")).await, success("1"));
     let manager = leader(&cluster).await.group.modules();
+    // A dry run repeats recent calls with another module, and counts the answers that differ. A module without the
+    // exports for users answers the command differently.
     for (module, differing) in [(with_version(&till(true), "3.0.0"), 0), (till(false), 1)] {
         let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::from_secs(10)).await;
         let replay = report.unwrap().replay.unwrap();

@@ -1,4 +1,8 @@
-//! Clients of protocol version 1.
+//! Tests protocol version 1, which clients of the Scala library zio-raft speak.
+//!
+//! The nodes are in memory with the module kv, and time is virtual. `request(&client, 3, 1, ..)` sends the command with
+//! id 3, and says that 1 is the lowest id whose response the client still needs. The helpers use the nonce 11 to create
+//! a session, and 12 to continue one.
 
 use crate::memory;
 

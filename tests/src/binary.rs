@@ -1,4 +1,4 @@
-//! The program under test.
+//! Finds or builds the `quorate` binary that tests run: that of the current code, or that of a release.
 //!
 //! Cargo gives a test the path of a binary only if both are in one package. So the environment
 //! variable `QUORATE_BINARY` names the program, as `cargo xtask` sets it. Without this variable,
@@ -50,7 +50,7 @@ pub fn quorate_binary(profile: Profile) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Returns the path of `quorate` as of a released commit. The first call builds it from the history of
+/// Returns the path of `quorate` as of a released commit. The first call builds it from the git history of
 /// this repository, which blocks this thread for minutes. Returns `None` if the history lacks the commit.
 ///
 /// # Errors

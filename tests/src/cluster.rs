@@ -1,4 +1,7 @@
-//! A cluster of `quorate serve` processes.
+//! A cluster of real `quorate serve` processes on this machine, for tests and benchmarks.
+//!
+//! [`Cluster`] writes the configurations, starts, pauses and kills the nodes, and reads their admin API. Methods that
+//! wait fail after *the deadline*, which is [`crate::DEADLINE`].
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -36,7 +39,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     binary: PathBuf,
     folder: TempDir,
-    /// Folder with all keys, if connections are encrypted.
+    /// Directory with all keys, if connections are encrypted.
     keys: Option<PathBuf>,
     admin: AdminClient,
     _ports: Ports,
@@ -71,21 +74,23 @@ impl Cluster {
             None => tokio::task::spawn_blocking(move || quorate_binary(profile)).await??,
         };
         let mut cluster = Self::prepare(&settings, &binary)?;
-        let code = CompiledCode::of(&settings, &binary);
+        // Nodes start faster with the compiled module of an earlier cluster. Afterwards, save it for later clusters.
+        let compiled = CompiledCode::of(&settings, &binary);
         for id in cluster.ids() {
-            if let Some(code) = &code {
-                code.copy_to(&cluster.data_dir(id))?;
+            if let Some(compiled) = &compiled {
+                compiled.copy_to(&cluster.data_dir(id))?;
             }
             cluster.node_mut(id).start(&[])?;
         }
         cluster.wait_until_serving().await.with_context(|| cluster.logs())?;
-        if let Some(code) = &code {
-            code.copy_from(&cluster.data_dir(NodeId(1)))?;
+        if let Some(compiled) = &compiled {
+            compiled.copy_from(&cluster.data_dir(NodeId(1)))?;
         }
         Ok(cluster)
     }
 
-    /// Writes the configuration files of the nodes.
+    /// Creates the cluster's directory with the configurations and keys, and reserves ports. Starts no node. `built` is
+    /// the `quorate` that the nodes will run.
     fn prepare(settings: &Settings, built: &Path) -> Result<Self> {
         let nodes_max = Ports::COUNT / PORTS_PER_NODE;
         ensure!(
@@ -93,22 +98,24 @@ impl Cluster {
             "a cluster has 1 to {nodes_max} nodes, not {}",
             settings.nodes
         );
-        // The system's directory for temporary files may be in memory.
+        // Use a directory beside the binary, because the system's temporary directory may be in memory.
         let temporary = built.parent().context("the binary is in a folder")?.join("clusters");
         fs::create_dir_all(&temporary)?;
         let folder = TempDir::with_prefix_in("cluster-", temporary)?;
-        // A build during the test must not replace the program.
+        // The cluster gets its own link to the binary, so that a build during the test does not replace it.
         let binary = folder.path().join("quorate");
         fs::hard_link(built, &binary).or_else(|_| fs::copy(built, &binary).map(drop))?;
         let ports = Ports::take()?;
         let nodes: Vec<Node> = (0..settings.nodes)
             .map(|n| {
-                let address = |k| ports.address(n * PORTS_PER_NODE + k);
+                let address = |offset| ports.address(n * PORTS_PER_NODE + offset);
                 let addresses = [0, 1, 2, 3, 4].map(address);
                 let id = NodeId(u64::from(n) + 1);
                 let mut node = Node::new(id, folder.path(), &binary, addresses);
                 node.failpoint.clone_from(&settings.failpoint);
-                node.relay = settings.relay.map(|start| start(node.raft)).transpose()?;
+                // A relay is a proxy through which the other nodes call this one.
+                node.relay =
+                    settings.relay.map(|start_relay| start_relay(node.raft)).transpose()?;
                 Ok(node)
             })
             .collect::<Result<_>>()?;
@@ -116,7 +123,8 @@ impl Cluster {
         for node in &nodes {
             node.configure(&configuration(settings, node, &nodes, data))?;
         }
-        let (mut keys, mut admin) = (None, AdminClient::default());
+        let mut keys = None;
+        let mut admin = AdminClient::default();
         if settings.secure {
             create_keys(&binary, folder.path(), settings.nodes)?;
             let path = folder.path().join("keys");
@@ -144,13 +152,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a node is ready, which is also true for followers.
+    /// Waits until a node is ready, as `/readyz` reports it. Followers become ready too.
     ///
     /// # Errors
     /// Returns an error if the node does not run, or is not ready before the deadline.
     pub async fn wait_until_ready(&mut self, id: NodeId) -> Result<()> {
         let admin = self.admin.clone();
         let node = self.node_mut(id);
+        // `None` keeps waiting. An error has the output of a node that has ended.
         let outcome = wait_for("the node is ready", async || {
             if !node.is_running() {
                 return Some(Err(node.output()));
@@ -209,7 +218,7 @@ impl Cluster {
 
     async fn wait_for_leader_other_than(&mut self, old: Option<NodeId>) -> Result<NodeId> {
         wait_for("there is a leader", async || {
-            if let Err(error) = self.check_running() {
+            if let Err(error) = self.check_no_node_failed() {
                 return Some(Err(error));
             }
             self.leader().await.filter(|id| Some(*id) != old).map(Ok)
@@ -217,8 +226,8 @@ impl Cluster {
         .await?
     }
 
-    /// Returns the leader, if it is ready. A deposed leader is not ready, because the check
-    /// includes a linearizable read.
+    /// Returns the leader, if it is ready. A deposed leader is never returned, because `/readyz` includes a
+    /// linearizable read.
     pub async fn leader(&self) -> Option<NodeId> {
         for node in &self.nodes {
             let leads = self.status(node.id).await.is_ok_and(|status| status.is_leader);
@@ -286,8 +295,8 @@ impl Cluster {
         self.node_mut(id).start(&[])
     }
 
-    /// Starts a node with a command line that runs `wrapper`, such as strace. The process must
-    /// become the node.
+    /// Starts a node again, with the words of `wrapper` before its command line, such as those for strace. Signals go
+    /// to the started process, so the wrapper must replace itself with the node.
     ///
     /// # Errors
     /// Same as [`Cluster::restart_node`].
@@ -316,8 +325,8 @@ impl Cluster {
         self.node_mut(id).is_running()
     }
 
-    /// Fails if a node has failed.
-    fn check_running(&mut self) -> Result<()> {
+    /// Fails if a node has ended by itself with an error. Nodes that a test has stopped or killed do not count.
+    fn check_no_node_failed(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             if let Ok(Some(status)) = node.ended()
                 && !status.success()
@@ -333,7 +342,7 @@ impl Cluster {
         binary.clone_into(&mut self.node_mut(id).binary);
     }
 
-    /// Sets the failpoint for the next start of a node, as in [`Settings::failpoint`].
+    /// Makes a node fail at a chosen point in its code after its next start, as in [`Settings::failpoint`].
     pub fn set_failpoint(&mut self, id: NodeId, failpoint: Option<&str>) {
         self.node_mut(id).failpoint = failpoint.map(str::to_owned);
     }
@@ -376,8 +385,8 @@ impl Cluster {
         self.admin.get(self.node(id).admin, path).await
     }
 
-    /// Sends a request to the HTTP API of a node, which exists only with [`Settings::http`]. `headers`
-    /// are lines. Returns the status code and the body.
+    /// Sends a request to the HTTP API of a node, which exists only with [`Settings::http`]. Each line of
+    /// `headers` ends with `\r\n`. Returns the status code and the body.
     ///
     /// # Errors
     /// Returns an error if the node does not answer.
@@ -443,6 +452,7 @@ impl Cluster {
     /// # Errors
     /// Returns an error if a node does not reach the index before the deadline.
     pub async fn hashes(&self) -> Result<Vec<(NodeId, HashAt)>> {
+        // Compare at the highest index that any node has applied.
         let mut index = 0;
         for node in &self.nodes {
             let applied = wait_for("the node returns its applied index", async || {
@@ -476,8 +486,7 @@ impl Cluster {
         Ok(first.clone())
     }
 
-    /// Returns the client connections of a node, as the clients' ports. A new connection has a new
-    /// port.
+    /// Returns the client's port of each connection to a node. A test can see from it whether a client has reconnected.
     ///
     /// # Errors
     /// Returns an error if `/proc` cannot be read.
@@ -530,19 +539,20 @@ impl Cluster {
     }
 }
 
-/// Makes the keys of the nodes, of the operators `admin` and `viewer`, and of the client `billing`.
+/// Generates the keys of the nodes, of the operators `admin` and `viewer`, and of the client `billing`.
 fn create_keys(binary: &Path, folder: &Path, nodes: u16) -> Result<()> {
-    let run = |arguments: &[&str], last: &[String]| {
+    let run = |arguments: &[&str], node_flags: &[String]| {
         let mut command = Command::new(binary);
-        command.arg("identity").args(arguments).args(last).current_dir(folder);
+        command.arg("identity").args(arguments).args(node_flags).current_dir(folder);
         let output = command.output()?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{command:?}: {errors}");
         Ok(())
     };
-    // Each node needs a host of its own. Only that of the first one is true.
-    let servers: Vec<String> = (1..=nodes).map(|node| format!("--node=127.0.0.{node}")).collect();
-    run(&["new", "keys"], &servers)?;
+    // The command wants a different host for each node, although all of them listen on 127.0.0.1.
+    let node_flags: Vec<String> =
+        (1..=nodes).map(|node| format!("--node=127.0.0.{node}")).collect();
+    run(&["new", "keys"], &node_flags)?;
     run(&["operator", "keys", "viewer", "--viewer"], &[])?;
     run(&["client", "keys", "billing"], &[])
 }

@@ -1,4 +1,7 @@
-//! Reads the server-sent events of live queries.
+//! A small client for tests that reads the server-sent events (SSE) of live queries.
+//!
+//! An event has new answers, or a *problem*: the JSON of an error. A *comment* is a line that starts with `:`. An idle
+//! stream sends comments with the log index up to which its answers are current.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -9,10 +12,11 @@ use crate::DEADLINE;
 /// An event or a comment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Event {
-    /// `problem`, `end`, `comment`, or empty for answers.
+    /// Empty for answers, `problem` for a failed query, `end` for the last event of a stream, or `comment`.
     pub kind: String,
-    /// The id of an event, or the index in a comment.
+    /// The log index: the id of an event, or the number in a comment. 0 if there is none.
     pub index: u64,
+    /// The JSON of an event, or null.
     pub data: Value,
 }
 

@@ -1,4 +1,4 @@
-//! HTTP requests to a node.
+//! A minimal HTTP client with which tests call a node's admin API and HTTP API. Each request has its own connection.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -51,10 +51,11 @@ impl AdminClient {
         path: &str,
         body: &str,
     ) -> Result<(u16, String)> {
-        let exchange = async {
+        let response = async {
             let stream = TcpStream::connect(address).await?;
             match self.tls.clone() {
                 Some(tls) => {
+                    // The certificate of each node is valid for this name.
                     let name = ServerName::try_from("node")?;
                     let stream = TlsConnector::from(tls).connect(name, stream).await?;
                     exchange(stream, method, path, "", body).await
@@ -62,7 +63,7 @@ impl AdminClient {
                 None => exchange(stream, method, path, "", body).await,
             }
         };
-        complete(&format!("{address}{path}"), exchange).await
+        status_and_body(&format!("{address}{path}"), response).await
     }
 }
 
@@ -73,13 +74,13 @@ pub(crate) async fn post(
     headers: &str,
     body: &str,
 ) -> Result<(u16, String)> {
-    let exchange =
+    let response =
         async { exchange(TcpStream::connect(address).await?, "POST", path, headers, body).await };
-    complete(&format!("{address}{path}"), exchange).await
+    status_and_body(&format!("{address}{path}"), response).await
 }
 
-/// Returns the status code and the body of a response.
-async fn complete(
+/// Runs an exchange with a time limit, and returns the status code and the body. `target` is for error messages.
+async fn status_and_body(
     target: &str,
     exchange: impl Future<Output = Result<String>>,
 ) -> Result<(u16, String)> {
@@ -95,7 +96,9 @@ async fn complete(
     Ok((code, body.to_owned()))
 }
 
-/// Uses HTTP/1.0, in which the body ends with the connection. Each header is a line with `\r\n`.
+/// Sends a request, and returns the whole text of the response. Each line in `headers` must end with `\r\n`.
+///
+/// Uses HTTP/1.0, in which the body ends with the connection.
 async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     method: &str,

@@ -2,7 +2,7 @@
 //!
 //! [`Cluster`] starts, stops and kills `quorate serve` processes on this machine, and reads their
 //! admin API. If a test panics, it prints the logs of the nodes and keeps their data. [`Servers`]
-//! have networks and files of their own.
+//! simulates several machines, each with its own network and files.
 //!
 //! This library does not link the code of the node, so the tests of any crate can use it. Nodes in
 //! memory are in `tests/nodes/memory/`.

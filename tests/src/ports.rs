@@ -27,7 +27,7 @@ impl Ports {
 
     /// Reserves a free block.
     pub(crate) fn take() -> Result<Self> {
-        // Processes begin their search at different blocks.
+        // Processes begin their search at different blocks. 7 and `BLOCKS` are coprime, so the search visits each one.
         let start = std::process::id() % u32::from(BLOCKS);
         let blocks = (0..u32::from(BLOCKS)).map(|n| (start + n * 7) % u32::from(BLOCKS));
         blocks
@@ -40,6 +40,7 @@ impl Ports {
         Some(Self { _reserved: reserve(first, BLOCK)?, first })
     }
 
+    /// Returns the address of usable port `n`, from 0.
     pub(crate) fn address(&self, n: u16) -> SocketAddr {
         assert!(n < Self::COUNT, "a block has {} ports", Self::COUNT);
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.first + 1 + n))
@@ -53,10 +54,11 @@ impl Ports {
 #[must_use]
 pub fn free_ports() -> u16 {
     const SIZE: u16 = 64;
-    // The lowest block is above the default ports of a node.
+    // These blocks are below those of clusters. The lowest one is still above the default ports of a node.
     let mut blocks = (1..=180).map(|n| FIRST - n * SIZE);
     let block = blocks.find_map(|first| Some((first, reserve(first, SIZE)?)));
     let (first, reserved) = block.expect("there is a free block of ports");
+    // Keep listening, so that the block stays reserved.
     std::mem::forget(reserved);
     first + 1
 }

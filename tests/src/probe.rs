@@ -57,7 +57,8 @@ impl Probe {
         Ok(probe)
     }
 
-    /// Runs the body of a JavaScript function on empty data. Returns its result, or the simulator's whole answer if it fails.
+    /// Runs the body of a JavaScript function on empty data. Returns its result, or the simulator's whole answer if it
+    /// fails.
     pub fn run(&mut self, program: &str) -> Result<Value, Value> {
         let payload = json!({ "run": program }).to_string();
         let answer = self.step(json!({ "step": "call", "payload": payload }));

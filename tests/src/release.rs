@@ -1,7 +1,8 @@
 //! Finds the frozen releases, for the compatibility tests.
 //!
-//! `cargo xtask freeze` records what a release writes and offers in `tests/releases/VERSION/` (docs/internals/releasing.md).
-//! [`Replay`] repeats the recorded commands and requests with this build, and [`missing`] compares the answers.
+//! `cargo xtask freeze` records what a release writes and offers in `tests/releases/VERSION/`
+//! (docs/internals/releasing.md). [`Replay`] repeats the recorded commands and requests with this build, and
+//! [`missing`] compares the answers.
 
 mod comparison;
 mod replay;
@@ -22,7 +23,7 @@ pub fn directory(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(version)
 }
 
-/// Returns the numbers of all frozen releases, oldest first.
+/// Returns the versions of all frozen releases, oldest first.
 ///
 /// # Panics
 /// Panics if there is none, so that a test cannot pass by checking nothing.
@@ -40,7 +41,7 @@ pub fn versions() -> Vec<String> {
 /// Returns the `quorate` of the last release. The first call builds it, as [`released_binary`] does.
 ///
 /// # Panics
-/// Panics if the history lacks its commit, or if the build fails.
+/// Panics if the git history lacks its commit, or if the build fails.
 #[must_use]
 pub fn last_binary() -> PathBuf {
     let commit = texts("commit").pop().expect("there is a release");

@@ -1,4 +1,4 @@
-//! Servers with their own network and files, made of Linux namespaces.
+//! Simulates several machines for tests of installations. Each has its own network and files, made of Linux namespaces.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -19,6 +19,7 @@ use tempfile::TempDir;
 #[derive(Debug)]
 pub struct Servers {
     servers: Vec<Namespaces>,
+    /// The network namespace with the bridge.
     bridge: Namespaces,
 }
 
@@ -35,6 +36,7 @@ impl Servers {
         bridge.ip("link set bridge up")?;
         let mut servers = Vec::new();
         for number in 1..=count {
+            // The server's root directory is an overlay: it shows this machine's files, and writes go to `upper`.
             let server = Namespaces::create(
                 &["--net", "--mount", "--pid", "--fork"],
                 "mkdir upper work root
@@ -42,6 +44,8 @@ impl Servers {
                 mount -t proc proc root/proc
                 mount --rbind /dev root/dev",
             )?;
+
+            // A veth pair is a virtual cable from the bridge to the server. `ip` names a namespace by a process in it.
             let network = server.holder.id();
             let port = format!("server{number}");
             bridge.ip(&format!("link add {port} type veth peer name eth0 netns {network}"))?;
@@ -110,10 +114,10 @@ struct Namespaces {
 }
 
 impl Namespaces {
-    /// Creates namespaces, and runs a script in them.
+    /// Creates namespaces, and runs a script in them. `kinds` are the flags for `unshare`.
     fn create(kinds: &[&str], script: &str) -> Result<Self> {
         let folder = TempDir::with_prefix("quorate-server-")?;
-        // The system closes the standard input when this process ends, even if it is killed.
+        // The script ends when its standard input is closed. That happens at the latest when this process ends.
         let script = format!("set -e\n{script}\necho ready\nread -r || true");
         let mut holder = Command::new("unshare")
             .args(kinds)
@@ -147,7 +151,7 @@ impl Namespaces {
         ]
     }
 
-    /// Configures the network.
+    /// Runs the program `ip` in the network namespace.
     fn ip(&self, arguments: &str) -> Result<()> {
         let output = Command::new("nsenter")
             .arg(format!("--net=/proc/{}/ns/net", self.holder.id()))
@@ -161,8 +165,8 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        // Closes the standard input first. When the first process of a server ends, the system
-        // kills the others.
+        // `wait` closes the holder's standard input, which ends its script. That script is the first process of the
+        // server, so the kernel then kills all the others.
         let _ = self.holder.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! Tests that cannot run on this machine.
+//! Reports tests that cannot run on this machine. `cargo xtask` looks for these lines in the output.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};

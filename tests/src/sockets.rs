@@ -1,4 +1,4 @@
-//! TCP connections of this machine, from `/proc`.
+//! Lists this machine's TCP connections from `/proc`, and raises the limit on open files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,8 @@ pub(crate) fn connections(listener: SocketAddr) -> Result<BTreeSet<u16>> {
         let mut columns = line.split_whitespace().skip(1);
         let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
         const ESTABLISHED: &str = "01";
-        (state == ESTABLISHED && port(local)? == listener.port()).then(|| port(remote))?
+        let is_to_listener = state == ESTABLISHED && port(local)? == listener.port();
+        if is_to_listener { port(remote) } else { None }
     });
     Ok(peers.collect())
 }

@@ -20,7 +20,7 @@ const LONG_BYTES_MAX: usize = 64 << 10;
 /// The address in the memory of the module at which that answer ends.
 const LONG_END: usize = 128 << 10;
 
-/// The exports through which users reach the module.
+/// The exports through which users, who send a login token, reach the module.
 const USER_EXPORTS: &str = r#"(export "_quorate_user_command" (func $user_command))
     (export "_quorate_user_query" (func $user_query))"#;
 
@@ -34,7 +34,7 @@ pub fn till(for_users: bool) -> Vec<u8> {
 }
 
 /// Returns a version whose schema opens all commands and queries to users, and the queries `c`, `l`, `p` and `w`
-/// to visitors. The answer to `l` has `long_bytes`, at most 64 KiB.
+/// to visitors, who have not signed in. The answer to `l` has `long_bytes`, at most 64 KiB.
 pub fn public_till(long_bytes: usize) -> Vec<u8> {
     let call = |name: &str| json!({"const": name, "x-users": true, "x-visitors": name != "d"});
     let calls = json!({"oneOf": (["c", "d", "l", "p", "w"].map(call))});

@@ -1,4 +1,5 @@
-//! The program for `cargo fuzz`. The environment variable `QUORATE_FUZZ` selects one of the targets in `tests/src/fuzz.rs`.
+//! The program for `cargo fuzz`. The environment variable `QUORATE_FUZZ` selects one of the targets in
+//! `tests/src/fuzz.rs`.
 
 #![cfg_attr(not(test), no_main)]
 

@@ -1,4 +1,5 @@
-//! Limits the connections of each remote address.
+//! Limits the number of connections from each remote address, so that one host cannot use up all connections of a
+//! server.
 
 use std::{
     collections::HashMap,
@@ -57,6 +58,7 @@ impl Drop for AddressSlot {
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) if !address.is_loopback() => {
+            // Clear the lower 64 bits.
             Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into()
         }
         address => address,

@@ -1,4 +1,4 @@
-//! Counters for metrics.
+//! Counts a ZeroMQ server's connections, messages and bytes, for the application's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -17,7 +17,7 @@ pub enum ConnectionRefusal {
     AddressFull,
     /// The peer speaks a protocol other than ZMTP.
     NotZmtp,
-    /// The peer speaks another major version of ZMTP.
+    /// The peer speaks a different major version of ZMTP.
     Version,
     /// The peer asks for a security mechanism that the server does not offer.
     Mechanism,
@@ -103,7 +103,7 @@ impl ServerCounters {
         self.accepted.load(Relaxed)
     }
 
-    /// Failures to accept a connection, mostly for lack of file descriptors.
+    /// Failures to accept a connection, mostly because file descriptors have run out.
     pub fn accept_failures(&self) -> u64 {
         self.accept_failures.load(Relaxed)
     }
@@ -127,7 +127,7 @@ impl ServerCounters {
 
     /// Connections that are open now and have completed their handshake.
     pub fn active(&self) -> u64 {
-        // Read the ends first. A connection that ends meanwhile then counts as open, and the
+        // Read the disconnections first. A connection that ends meanwhile then counts as open, and the
         // difference is never negative.
         let disconnected = self.disconnected();
         self.connected().saturating_sub(disconnected)
@@ -159,7 +159,7 @@ impl ServerCounters {
         self.messages_out.load(Relaxed)
     }
 
-    /// Bytes that are queued for all peers now, plus 64 for each message.
+    /// Bytes that are queued for all peers now, plus 64 bytes of overhead for each message.
     pub fn queued_bytes(&self) -> u64 {
         self.queued_bytes.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! A ZMTP 3 server for ZeroMQ CLIENT and DEALER sockets that untrusted peers may connect to.
+//! A server for ZeroMQ's wire protocol, ZMTP 3. It serves CLIENT and DEALER sockets, and need not trust its peers.
 //!
 //! Every resource that a peer can use up has a limit in [`Config`]. A peer that exceeds a limit or
 //! breaks the protocol loses its own connection. Other connections continue.

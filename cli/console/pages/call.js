@@ -1,4 +1,5 @@
 // The page that sends a command or a query to the module.
+// A variant is one command or query in the module's schema. Its form (form.js) writes the JSON that is sent.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Variant } from "../schema.js" */
@@ -11,20 +12,28 @@ import { count, indented } from "../format.js";
 import { example, fieldNames, resultText, typeText, variants } from "../schema.js";
 
 /**
- * Returns the fields of a variant as the module has declared them. The schema lacks the place of optional
- * fields. So the module converts an example to its payload and back, which runs no command.
+ * Returns the names of a variant's fields in the order of the module's source.
+ *
+ * The schema has this order only for required fields. But the module writes JSON in this order. So let it convert an
+ * example to a payload and back to JSON, which runs no command.
+ *
+ * Returns an empty list if the schema is enough, or if the conversion fails.
  * @param {Cluster} cluster
  * @param {Schema} schema
  * @param {CallKind} kind
  * @param {Variant} variant
  */
 async function declaredOrder(cluster, schema, kind, { name, content, isWrapped }) {
-  if (!content || fieldNames(content).length <= Math.max(content.required?.length ?? 0, 1)) return [];
+  if (!content) return [];
+  const fieldCount = fieldNames(content).length;
+  const hasOptionalFields = fieldCount > (content.required?.length ?? 0);
+  if (fieldCount <= 1 || !hasOptionalFields) return [];
   /** @param {object} body */
   const convert = (body) => postToNode(cluster.readerId(), "/v1/payloads/convert", { kind, ...body });
   const value = example(schema, content);
   try {
-    const { json } = await convert(await convert({ json: isWrapped ? { [name]: value } : value }));
+    const encoded = await convert({ json: isWrapped ? { [name]: value } : value });
+    const { json } = await convert(encoded);
     return Object.keys(isWrapped ? json[name] : json);
   } catch {
     // The module refuses the example, such as an empty date.
@@ -46,22 +55,28 @@ function errorList(schema) {
   return items.length > 0 && create("details", { class: "soft" }, summary, create("ul", {}, items));
 }
 
+/** @param {string} text */
+const quoteForShell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
+
 /**
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */
 export function openCall(main, cluster) {
-  /** @type {{ hash?: string, schema: Schema | null } | null} Without a schema, there is only the JSON. */
+  /** @type {{ hash?: string, schema: Schema | null } | null} The active module. A form needs its schema. */
   let module = null;
   /** @type {CallKind} */
   let kind = "query";
+  // Counts the calls of `openVariant`, so that a slow call does not overwrite the form of a later one.
   let openings = 0;
-  const [form, output] = [create("div", { class: "form" }), create("div", { "aria-live": "polite" })];
+  const form = create("div", { class: "form" });
+  const output = create("div", { "aria-live": "polite" });
   const payload = create("textarea", { spellcheck: "false" });
 
   const openVariant = async () => {
     openings += 1;
-    const [schema, opening] = [module?.schema, openings];
+    const schema = module?.schema;
+    const opening = openings;
     form.replaceChildren();
     payload.value = "";
     if (!schema) return;
@@ -103,10 +118,11 @@ export function openCall(main, cluster) {
     return create("label", {}, create("input", properties), ` ${title}`);
   };
   const send = async () => {
-    const [json, command] = [payload.value, kind === "command" ? "call" : "query"];
+    const json = payload.value;
+    const command = kind === "command" ? "call" : "query";
     output.replaceChildren();
     const { answer, index } = await callModule(kind, json);
-    const shell = `${cluster.cli} ${command} '${json.replaceAll("'", "'\\''")}'`;
+    const shell = `${cluster.cli} ${command} ${quoteForShell(json)}`;
     output.replaceChildren(
       heading("Answer", soft(`at log entry ${count(index)}`)),
       panel(create("pre", {}, indented(answer))),
@@ -131,6 +147,7 @@ export function openCall(main, cluster) {
   return async () => {
     requireLeader(cluster, [sendButton]);
     const hash = cluster.newest?.module?.hash;
+    // Keep the form, and the user's input, unless a different module has become active.
     if (module && (!hash || module.hash === hash)) return;
     const schema = await getFromNode(cluster.readerId(), "/v1/modules/active/schema").catch((error) => {
       if (!hasCode(error, "no-schema") && !hasCode(error, "not-found")) throw error;

@@ -8,7 +8,8 @@ import { update } from "../update.js";
 
 /** @param {Access} access */
 function keysView({ keys }) {
-  // The keys of one name are neighbours, with the newest one last.
+  // A name has two public keys during a rotation. In the replicated list ("cluster"), they are adjacent, with the
+  // newest one last. The order in a node's file says nothing about their age.
   const rows = keys.map((key, index) => ({
     ...key,
     isOld: key.from === "cluster" && keys[index + 1]?.name === key.name,

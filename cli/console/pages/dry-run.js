@@ -1,10 +1,12 @@
 // The report of a dry run: a verdict, the answers that differ, and what was tried.
+// In a dry run, the leader tries a new module on a copy of the data. In the report, `was` is about the active module,
+// and `would` about the new one.
 
 /** @import { DataCheck, Difference, DryRun, Migration, Replay } from "../types.js" */
 import { create, facts, heading, list, notice, panel, prose, soft, table } from "../elements.js";
 import { amount, bytes, count, moduleName, plural } from "../format.js";
 
-/** @type {Record<string, string>} */
+/** @type {Record<string, string>} The effect of the activation on the data. "none": the module is active already. */
 const TRANSITIONS = {
   none: "stays as it is, because the module is active already",
   install: "starts empty",
@@ -16,7 +18,7 @@ const TRANSITIONS = {
 
 /**
  * @param {DryRun} report
- * @param {string | null} problem The verdict of the CLI.
+ * @param {string | null} problem The error with which the CLI would end this dry run. Null if it has passed.
  */
 export function dryRunView(report, problem) {
   const { replay, migration, "data-check": check, active } = report;
@@ -101,6 +103,7 @@ function migrationText(migration) {
 }
 
 /**
+ * Shows the answers of both modules side by side. The report has only the first few of `total` differences.
  * @param {string} title
  * @param {Difference[]} shown
  * @param {number} total
@@ -119,26 +122,28 @@ function differences(title, shown, total) {
   return total > 0 && [heading(title, soft(remark)), panel(rows)];
 }
 
-/** @param {string} text A query, or the place of a command in the log. */
+/** @param {string} text A query, or the log position of a command as `INDEX:POSITION`. */
 const request = (text) =>
   /^\d+:\d+$/.test(text) ? `command in log entry ${text}` : create("code", {}, text);
 
 /**
- * Marks the words of `text` between the beginning and the end that it shares with `other`.
+ * Highlights the part of `text` that differs from `other`: all words except their common prefix and suffix.
  * @param {string} text
  * @param {string} other
  * @param {"del" | "ins"} mark
  */
 function marked(text, other, mark) {
+  // A word is a run of letters and digits, or any other single character.
   /** @param {string} whole */
   const wordsOf = (whole) => [...(whole.match(/[\p{L}\p{N}]+|./gsu) ?? [])];
   const own = wordsOf(text);
   const others = wordsOf(other);
   const shortest = Math.min(own.length, others.length);
-  let start = 0;
-  let end = 0;
-  while (start < shortest && own[start] === others[start]) start += 1;
-  while (start + end < shortest && own.at(-1 - end) === others.at(-1 - end)) end += 1;
-  const middle = create(mark, {}, own.slice(start, own.length - end).join(""));
-  return create("code", {}, own.slice(0, start).join(""), middle, own.slice(own.length - end).join(""));
+  let prefix = 0;
+  let suffix = 0;
+  while (prefix < shortest && own[prefix] === others[prefix]) prefix += 1;
+  while (prefix + suffix < shortest && own.at(-1 - suffix) === others.at(-1 - suffix)) suffix += 1;
+  const suffixStart = own.length - suffix;
+  const middle = create(mark, {}, own.slice(prefix, suffixStart).join(""));
+  return create("code", {}, own.slice(0, prefix).join(""), middle, own.slice(suffixStart).join(""));
 }

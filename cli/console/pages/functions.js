@@ -1,4 +1,5 @@
 // The page with the rate, the errors and the time of each command and query.
+// Both are called functions here. The numbers come from the metrics of the nodes, which recorder.js collects.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
@@ -17,8 +18,8 @@ const OTHER = "(other)";
 /**
  * @typedef {object} Row
  * @property {string} name
- * @property {Series[]} totals Since each node has started.
- * @property {Series[]} recent The growth during the recent seconds.
+ * @property {Series[]} totals The counters since the start of each node.
+ * @property {Series[]} recent The growth of these counters during the last minute, at most.
  */
 
 /**
@@ -85,7 +86,7 @@ const milliseconds = (ms) => (ms === null ? soft("–") : `${amount(ms)} ms`);
  * Returns a column with the recent rate of calls, and their total below it. With an `outcome`, it counts only those
  * failures, and highlights recent ones.
  * @param {{ title: string, noun: string, outcome?: string }} subject
- * @param {number} seconds
+ * @param {number} seconds The time that `recent` covers. 0 before the second measurement.
  * @returns {Column<Row>}
  */
 function rateColumn({ title, noun, outcome }, seconds) {

@@ -18,6 +18,7 @@ import {
 import { count, exactTime, plural } from "../format.js";
 import { update } from "../update.js";
 
+/** Maximum numbers of rows in memory, and on the page. */
 const KEPT_MAX = 5000;
 const SHOWN_MAX = 200;
 /** Functions of Rust and of the SDK. They are in every backtrace, and are rarely the cause. */
@@ -29,7 +30,7 @@ const LIBRARY = /^<?(core|std|alloc|quorate_guest|__rust\w*)\b|^(rust|quorate)_\
 class Collector {
   /** @type {Row[]} Newest first. */
   rows = [];
-  /** @type {Map<string, { next: string, uptime: number }>} */
+  /** @type {Map<string, { next: string, uptime: number }>} By node: where to continue, and its uptime then. */
   #cursors = new Map();
 
   /**
@@ -38,8 +39,9 @@ class Collector {
    */
   async fetch({ id, status }) {
     if (!status) return false;
-    const [cursor, uptime] = [this.#cursors.get(id), status["uptime-seconds"]];
-    // A node that has restarted counts from 1 again.
+    const cursor = this.#cursors.get(id);
+    const uptime = status["uptime-seconds"];
+    // A smaller uptime shows a restart. The node then numbers its lines from 1 again.
     const after = cursor && cursor.uptime <= uptime ? cursor.next : "0";
     const page = await getFromNode(id, `/v1/modules/log?after=${after}`).catch(() => null);
     if (!page) return false;
@@ -49,6 +51,8 @@ class Collector {
   }
 
   /**
+   * Adds the lines of a node. If another node has logged the same line for the same log entry, its row only gains
+   * this node. A command may log one text twice, so each row takes at most one line from each node.
    * @param {string} node
    * @param {LogLine[]} lines
    */
@@ -56,13 +60,14 @@ class Collector {
     /** @param {LogLine} line */
     const content = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
     const known = new Set(this.rows.map(({ key }) => key));
-    /** @type {Map<string, Row[]>} */
+    /** @type {Map<string, Row[]>} By content: the rows of log entries that only other nodes have logged so far. */
     const ofOthers = new Map();
     for (const row of this.rows.filter(({ entry, nodes }) => entry && !nodes.includes(node))) {
       ofOthers.set(content(row), [...(ofOthers.get(content(row)) ?? []), row]);
     }
     for (const line of lines) {
-      const [key, same] = [`${node} ${line.number} ${line.time}`, ofOthers.get(content(line))?.pop()];
+      const key = `${node} ${line.number} ${line.time}`;
+      const same = ofOthers.get(content(line))?.pop();
       if (same) same.nodes = [...same.nodes, node].sort((a, b) => Number(a) - Number(b));
       else if (!known.has(key)) this.rows.push({ ...line, key, nodes: [node] });
     }
@@ -88,7 +93,7 @@ function message(line) {
   return [code, soft(` in ${line.export}`, fuel), backtrace(line.backtrace ?? [])];
 }
 
-/** @param {string[]} functions Innermost first. */
+/** @param {string[]} functions Innermost first. The summary shows the innermost one of the module's own code. */
 function backtrace(functions) {
   const culprit = functions.find((name) => !LIBRARY.test(name)) ?? functions[0];
   const items = functions.map((name) =>
@@ -110,7 +115,9 @@ const searchText = ({ time, entry, module, kind, level, text, file, line, backtr
  */
 export function openLogs(main, cluster) {
   const collector = new Collector();
-  const [missing, list, remark] = [create("div"), panel(), soft()];
+  const missing = create("div");
+  const list = panel();
+  const remark = soft();
   const draw = () => {
     const words = field.value.toLowerCase().split(/\s+/).filter(Boolean);
     const rows = collector.rows.filter(
@@ -140,6 +147,7 @@ export function openLogs(main, cluster) {
   /** @type {(value: string, title: string) => HTMLElement} */
   const option = (value, title) => create("option", { value, "data-key": value }, title);
   const field = searchField("Filter", draw);
+  // The value of each option lists the results of `toneOf` that it shows.
   const level = create(
     "select",
     { "aria-label": "Level", onchange: draw },

@@ -1,4 +1,7 @@
 // The page that tries, deploys and rolls back modules.
+//
+// A deployment uploads the module, lets the leader check it, asks the user, and activates it. A rollback takes the same
+// steps without the upload. Modules are identified by their hashes.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
@@ -33,7 +36,12 @@ const lastActivation = ({ history }, hash) => history.findLast((activation) => a
  */
 const firstActivationAt = ({ history }, hash) => history.findIndex((activation) => activation.hash === hash);
 
-/** The steps of a change of the module. They show their progress and their result in `output`. */
+/**
+ * The steps of a dry run, a deployment and a rollback. They show their progress and their result in `output`.
+ *
+ * Several steps take `expected`: the hash of the module that was active at the start. The leader refuses if a different
+ * module has become active since then.
+ */
 class Deployment {
   /**
    * @param {Cluster} cluster
@@ -45,13 +53,13 @@ class Deployment {
   }
 
   /** @param {string} text */
-  #say(text) {
+  #showStatus(text) {
     this.output.replaceChildren(notice("unknown", text));
   }
 
   /** @param {File} file */
   async dryRun(file) {
-    this.#say("The leader runs recent commands with this module, on a copy of the data.");
+    this.#showStatus("The leader runs recent commands with this module, on a copy of the data.");
     const report = await postToNode(this.cluster.leaderId(), "/v1/modules/dry-run", file);
     this.output.replaceChildren(dryRunView(report, await judgeDryRun(report)));
   }
@@ -59,8 +67,9 @@ class Deployment {
   /** @param {File} file */
   async deploy(file) {
     const overview = await getOverview(this.cluster.leaderId());
-    this.#say("The nodes receive the module.");
-    await this.#replace(overview, await postToNode(this.cluster.leaderId(), "/v1/modules", file), "Deploy");
+    this.#showStatus("The nodes receive the module.");
+    const uploaded = await postToNode(this.cluster.leaderId(), "/v1/modules", file);
+    await this.#replace(overview, uploaded, "Deploy");
   }
 
   /** @param {Activation} [target] By default, the previous module. */
@@ -70,12 +79,14 @@ class Deployment {
     if (overview.migration && active) {
       // During a migration, activating the active module aborts the migration.
       const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
-      return agrees ? this.#activate(active, overview.active) : this.#say("Nothing was changed.");
+      if (!agrees) return this.#showStatus("Nothing was changed.");
+      return this.#activate(active, overview.active);
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
     // After a rollback, the previous module is the newer one. A second rollback must not go forward again.
-    if (!target && firstActivationAt(overview, module.hash) > firstActivationAt(overview, overview.active)) {
+    const isNewer = firstActivationAt(overview, module.hash) > firstActivationAt(overview, overview.active);
+    if (!target && isNewer) {
       throw new Error("the previous module is newer than the active one; choose a module in the history");
     }
     await this.#replace(overview, module, "Roll back to");
@@ -89,23 +100,24 @@ class Deployment {
    */
   async #replace(overview, module, verb) {
     if (module.hash === overview.active && !overview.migration) {
-      return this.#say(`${moduleName(module)} is active already.`);
+      return this.#showStatus(`${moduleName(module)} is active already.`);
     }
-    this.#say(`The leader checks ${moduleName(module)} against the clients and the data.`);
+    this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
     const check = await this.#check(module, overview.active);
     const agrees = await askToReplace(overview, module, check, verb);
-    if (!agrees) return this.#say("Nothing was changed.");
+    if (!agrees) return this.#showStatus("Nothing was changed.");
     return this.#activate(module, overview.active, consentTo(check.data));
   }
 
   /**
+   * Lets the leader check a module. An old leader lacks this route, which is reported as a problem of the data.
    * @param {ModuleName} module
    * @param {string | null} expected
    * @returns {Promise<ModuleCheck>}
    */
   async #check(module, expected) {
     try {
-      return await this.#whenCompiled(module.hash, "check", expected);
+      return await this.#postWhenCompiled(module.hash, "check", expected);
     } catch (error) {
       if (!hasCode(error, "not-found")) throw error;
       const data = {
@@ -124,37 +136,44 @@ class Deployment {
    * @param {object} [consent] The options for the changes of the data that the user has agreed to.
    */
   async #activate(module, expected, consent) {
-    this.#say(`The nodes activate ${moduleName(module)}.`);
-    const { index, outcome } = await this.#whenCompiled(module.hash, "activate", expected, consent);
-    const aborted = outcome === "migration-aborted" && "The migration was aborted. ";
+    this.#showStatus(`The nodes activate ${moduleName(module)}.`);
+    const { index, outcome } = await this.#postWhenCompiled(module.hash, "activate", expected, consent);
+    // `notice` leaves out a part that is `false`.
+    const preface = outcome === "migration-aborted" && "The migration was aborted. ";
     const text = `${moduleName(module)} is active, as of log entry ${count(index)}.`;
-    this.output.replaceChildren(notice("good", aborted, text));
+    this.output.replaceChildren(notice("good", preface, text));
   }
 
   /**
-   * Repeats a request until all nodes have compiled the module. It fails if `expected` was replaced.
+   * Sends a check or an activation. Repeats it while nodes are compiling the module, for at most `COMPILE_MS`, and
+   * while the leader is still checking the data.
    * @param {string} hash
    * @param {"check" | "activate"} action
    * @param {string | null} expected
    * @param {object} [consent]
    */
-  async #whenCompiled(hash, action, expected, consent) {
-    const end = performance.now() + COMPILE_MS;
+  async #postWhenCompiled(hash, action, expected, consent) {
+    const deadline = performance.now() + COMPILE_MS;
     for (;;) {
       try {
         const options = { expected, "wait-ms": 1000, ...consent };
         return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
-        // The check of large data outlasts a request, and the next request joins it.
-        if (hasCode(error, "unreachable")) {
-          const { check } = await getOverview(this.cluster.leaderId());
-          if (check?.hash === hash) continue;
-        }
-        if (!hasCode(error, "module-not-ready") || performance.now() > end) throw error;
-        this.#say(messageOf(error));
+        // The check of large data takes longer than a request may. The next request waits for the same check.
+        if (hasCode(error, "unreachable") && (await this.#isBeingChecked(hash))) continue;
+        const isCompiling = hasCode(error, "module-not-ready");
+        if (!isCompiling || performance.now() > deadline) throw error;
+        this.#showStatus(messageOf(error));
       }
+      // An activation goes on without the page, because the user has agreed to it.
       if (!this.output.isConnected && action === "check") throw new Error("the user has left the page");
     }
+  }
+
+  /** @param {string} hash */
+  async #isBeingChecked(hash) {
+    const { check } = await getOverview(this.cluster.leaderId());
+    return check?.hash === hash;
   }
 }
 
@@ -193,12 +212,14 @@ function askToReplace(overview, module, { changes, data, pause }, verb) {
 }
 
 /**
- * Returns the options with which the leader activates a module despite the problems of its data. Only a leader that
- * refuses such a module by itself knows these options, so each is sent only if the check has reported its cause.
+ * Returns the options with which the leader activates a module despite the problems that its check has found. An older
+ * leader does not know these options, so each is sent only if the check has reported its cause.
  * @param {ModuleCheck["data"]} data
  */
 function consentTo(data) {
+  // Only a value that the module cannot decode comes with a hint.
   if (data?.hint) return { "skip-data-check": true };
+  // `place` is the path of a field whose data would be lost or reinterpreted.
   return { accept: data?.changes?.map(({ place }) => place) };
 }
 
@@ -212,16 +233,50 @@ function dataProblems(data) {
   return [`Data: ${data.error}${hint}`];
 }
 
+/** @param {ModuleOverview["refused"]} refused */
+function failuresTable(refused) {
+  return table(
+    [
+      { title: "Hash", value: ({ hash }) => short(hash) },
+      { title: "Log entry", value: ({ index }) => count(index), style: "number" },
+      { title: "Reason", value: ({ message }) => message, style: "wide" },
+    ],
+    refused.toReversed(),
+    "",
+  );
+}
+
 /**
+ * @param {Activation[]} history
+ * @param {(activation: Activation) => Content} actionCell
+ */
+function historyTable(history, actionCell) {
+  return table(
+    [
+      { title: "Module", value: ({ name, version }) => `${name} ${version}`, style: "wide" },
+      { title: "Hash", value: ({ hash }) => short(hash) },
+      { title: "State version", value: (row) => count(row["state-version"]), style: "number" },
+      { title: "Activated", value: ({ time }) => dateAndTime(time) },
+      { title: "Log entry", value: ({ index }) => count(index), style: "number" },
+      { title: "", value: actionCell, style: "actions" },
+    ],
+    history.toReversed(),
+    "No module was active yet.",
+    ({ index }) => index,
+  );
+}
+
+/**
+ * Builds the page in `main`, and returns the function that refreshes it.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */
 export function openModules(main, cluster) {
-  const state = create("div");
+  const overviewArea = create("div");
   const output = create("div", { "aria-live": "polite" });
   const deployment = new Deployment(cluster, output);
   const file = create("input", { type: "file", accept: ".wasm", onchange: () => output.replaceChildren() });
-  const chosen = () => {
+  const chosenFile = () => {
     if (!file.files?.[0]) throw new Error("choose a file first");
     return file.files[0];
   };
@@ -229,47 +284,28 @@ export function openModules(main, cluster) {
     "div",
     { class: "buttons padded" },
     create("label", { class: "grow" }, "Module ", file),
-    button("Dry run", output, async () => deployment.dryRun(chosen())),
-    button("Deploy", output, async () => deployment.deploy(chosen()), { class: "main" }),
+    button("Dry run", output, async () => deployment.dryRun(chosenFile())),
+    button("Deploy", output, async () => deployment.deploy(chosenFile()), { class: "main" }),
     button("Roll back", output, () => deployment.rollBack()),
   );
-  main.append(heading("Change the module"), panel(controls), output, state);
+  main.append(heading("Change the module"), panel(controls), output, overviewArea);
   return async () => {
     requireLeader(cluster, controls.querySelectorAll("button"));
     const overview = await getOverview(cluster.readerId());
     const { migration, history, refused } = overview;
     /** @type {(activation: Activation) => Content} */
-    const action = (activation) => {
+    const actionCell = (activation) => {
       if (activation === history.at(-1)) return badge("good", "active");
-      const canReturn = activation.kept && activation.hash !== overview.active && !migration;
+      const isCodeStored = activation.kept;
+      const canReturn = isCodeStored && activation.hash !== overview.active && !migration;
       return (
         canReturn && cluster.leader && button("Return to it", output, () => deployment.rollBack(activation))
       );
     };
-    const activations = table(
-      [
-        { title: "Module", value: ({ name, version }) => `${name} ${version}`, style: "wide" },
-        { title: "Hash", value: ({ hash }) => short(hash) },
-        { title: "State version", value: (row) => count(row["state-version"]), style: "number" },
-        { title: "Activated", value: ({ time }) => dateAndTime(time) },
-        { title: "Log entry", value: ({ index }) => count(index), style: "number" },
-        { title: "", value: action, style: "actions" },
-      ],
-      history.toReversed(),
-      "No module was active yet.",
-      ({ index }) => index,
-    );
-    const failures = table(
-      [
-        { title: "Hash", value: ({ hash }) => short(hash) },
-        { title: "Log entry", value: ({ index }) => count(index), style: "number" },
-        { title: "Reason", value: ({ message }) => message, style: "wide" },
-      ],
-      refused.toReversed(),
-      "",
-    );
+    const activations = historyTable(history, actionCell);
+    const failures = failuresTable(refused);
     update(
-      state,
+      overviewArea,
       progressNotices(overview),
       heading("History"),
       panel(activations),

@@ -9,6 +9,7 @@ import { count, dateAndTime } from "../format.js";
 import { update } from "../update.js";
 import { nodeTable } from "./nodes.js";
 
+/** Each name is a key in the samples of recorder.js. */
 const CHARTS = [
   { name: "requests", title: "Executed requests", unit: "per second" },
   { name: "commands", title: "Latency of commands", unit: "ms" },
@@ -24,8 +25,13 @@ const CHARTS = [
  * @param {Recorder} recorder
  */
 export function openOverview(main, cluster, recorder) {
-  const [figures, charts] = [create("div", { class: "panel figures" }), create("div", { class: "charts" })];
-  const [nodes, events, output, backup] = [panel(), panel(), create("div"), create("div")];
+  const figures = create("div", { class: "panel figures" });
+  const charts = create("div", { class: "charts" });
+  const nodes = panel();
+  const events = panel();
+  // Shows the results of the buttons in the table of nodes.
+  const output = create("div");
+  const backup = create("div");
   main.append(
     figures,
     heading("Nodes"),
@@ -38,6 +44,7 @@ export function openOverview(main, cluster, recorder) {
     heading("Events", soft("as this page has seen them")),
     events,
   );
+  // The time under the mouse pointer, or null. All charts share it.
   const pointer = {
     time: /** @type {number | null} */ (null),
     /** @param {number | null} time */

@@ -1,7 +1,7 @@
 //! Changes the list of clients that a secure cluster admits. docs/run/security.md explains it.
 //!
-//! A node admits the keys from two sources: the replicated *list*, and its own *file* `clients`. If the list has a
-//! name, it overrides the file for that name. A change of the list has two steps: the leader commits it
+//! A node admits the public keys from two sources: the replicated *list*, and its own *file* `clients`. If the list has
+//! a name, it overrides the file for that name. A change of the list has two steps: the leader commits it
 //! (`change.rs`), and then every node must confirm that it follows the new version (`confirmation.rs`).
 
 mod change;

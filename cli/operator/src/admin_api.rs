@@ -1,4 +1,6 @@
 //! The client of the admin API, with one method for each route. docs/internals/admin.md describes the routes.
+//!
+//! With `stale`, a node answers from its own data, without a majority confirming that this data is current.
 
 use std::time::Duration;
 
@@ -23,6 +25,9 @@ use crate::http::{Connector, RequestError};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
+/// A node that waits for a hash stops this long before the deadline, so that its answer still arrives in time.
+const HASH_ANSWER_TIME: Duration = Duration::from_millis(200);
+
 /// Sends requests to one node, without retries. `leader.rs` and `any_node.rs` choose the node.
 #[derive(Debug, Clone)]
 pub struct AdminClient {
@@ -34,9 +39,9 @@ pub struct AdminClient {
 /// Selects lines of the module log.
 #[derive(Debug)]
 pub struct LogFilter {
-    /// Microseconds since the Unix epoch.
+    /// The time of the oldest line, in microseconds since the Unix epoch.
     pub since_us: u64,
-    /// Hash of the module.
+    /// Hash of the module. `None` for all modules.
     pub module: Option<String>,
 }
 
@@ -45,7 +50,7 @@ impl AdminClient {
         Self { connector, address: address.to_owned(), deadline }
     }
 
-    /// Returns a client of the same node with another deadline.
+    /// Returns a client of the same node with a different deadline.
     pub fn until(&self, deadline: Instant) -> Self {
         Self { deadline, ..self.clone() }
     }
@@ -54,15 +59,16 @@ impl AdminClient {
         self.get("/v1/status").await
     }
 
-    /// Gets the newest hash of the data, or waits for the hash at `index`.
+    /// Gets the hash of the node's data: the newest one, or the one at the log index `index`. The node waits until it
+    /// has applied that entry.
     pub async fn hash(&self, index: Option<u64>) -> Result<HashAt> {
         let Some(index) = index else { return self.get("/v1/hash").await };
-        // Leaves time for the node to answer that it is still behind.
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        let wait_ms = left.saturating_sub(Duration::from_millis(200)).as_millis();
+        let time_left = self.deadline.saturating_duration_since(Instant::now());
+        let wait_ms = time_left.saturating_sub(HASH_ANSWER_TIME).as_millis();
         self.get(&format!("/v1/hash?index={index}&wait-ms={wait_ms}")).await
     }
 
+    /// Converts a payload to JSON or back. An old node has this route under a different path.
     pub async fn convert(&self, request: &ConversionRequest) -> Result<ConversionResponse> {
         match self.post("/v1/payloads/convert", request).await {
             Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
@@ -89,11 +95,13 @@ impl AdminClient {
         self.get(&format!("/v1/data?stale={stale}")).await
     }
 
+    /// Gets keys and values of the module's data.
     pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
     }
 
+    /// Gets the admitted and the revoked public keys.
     pub async fn access(&self, stale: bool) -> Result<AccessInfo> {
         self.get(&format!("/v1/access?stale={stale}")).await
     }
@@ -102,6 +110,7 @@ impl AdminClient {
         self.post("/v1/access", request).await
     }
 
+    /// Gets which partition of which service this cluster is, and which of its messages to other clusters are stuck.
     pub async fn service(&self) -> Result<ServiceInfo> {
         self.get("/v1/service").await
     }
@@ -118,14 +127,18 @@ impl AdminClient {
         self.get("/v1/members").await
     }
 
+    /// Allows a new node to join the cluster.
     pub async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
         self.post("/v1/members", member).await
     }
 
+    /// Lets a node without data take a *seat*: a numbered position in the cluster. The seat stays when its node loses
+    /// its data, and the next node in it gets a new id.
     pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat> {
         self.post(&format!("/v1/seats/{seat}/open"), &()).await
     }
 
+    /// Forms a new cluster of the nodes that wait for it.
     pub async fn form(&self) -> Result<Formed> {
         self.post("/v1/form", &()).await
     }
@@ -138,6 +151,7 @@ impl AdminClient {
         self.post(&format!("/v1/members/{node}/lead"), &()).await
     }
 
+    /// Keeps this node from leading, or lets it lead again.
     pub async fn drain(&self, drain: &Drain) -> Result<Drain> {
         self.post("/v1/drain", drain).await
     }
@@ -150,7 +164,8 @@ impl AdminClient {
         from_json(&self.request(Method::POST, "/v1/modules", code).await?)
     }
 
-    /// Tries a module on copies of the data. The check of the data may take `check_time`.
+    /// Tries a module on copies of the data. `argument` is for its migration or `init` function. The check of the
+    /// data may take `check_time`.
     pub async fn dry_run(
         &self,
         code: &[u8],
@@ -160,6 +175,7 @@ impl AdminClient {
     ) -> Result<DryRunReport> {
         let mode = serde_json::to_value(mode).expect("a mode is a word");
         let mode = mode.as_str().unwrap_or_default();
+        // The body has the code and then the argument. The node splits it by the length of the argument.
         let bytes = argument.len();
         let wait_ms = check_time.as_millis();
         let path =
@@ -167,6 +183,8 @@ impl AdminClient {
         from_json(&self.request(Method::POST, &path, [code, argument].concat().into()).await?)
     }
 
+    /// Checks whether an uploaded module can be activated with these options. With `checks_data`, the module must also
+    /// read the stored data.
     pub async fn check_module(
         &self,
         hash: &str,
@@ -190,7 +208,8 @@ impl AdminClient {
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
-    /// Gets the lines after the number `after`. If there are none, the node waits up to `wait`.
+    /// Gets the lines that modules have logged on this node, from the one after the line number `after`. If there are
+    /// none, the node waits up to `wait`.
     pub async fn module_log(
         &self,
         filter: &LogFilter,
@@ -207,10 +226,13 @@ impl AdminClient {
         self.get(&path).await
     }
 
+    /// Lets the node write a snapshot in the background. Poll it with [`Self::snapshot`], download its chunks, and then
+    /// delete it.
     pub async fn begin_snapshot(&self, stale: bool) -> Result<SnapshotInfo> {
         self.post(if stale { "/v1/snapshots?stale=true" } else { "/v1/snapshots" }, &()).await
     }
 
+    /// Gets the progress of a snapshot. The result has the number of chunks once the snapshot is written.
     pub async fn snapshot(&self, snapshot: &SnapshotInfo) -> Result<SnapshotInfo> {
         self.get(&format!("/v1/snapshots/{}", snapshot.id)).await
     }
@@ -225,16 +247,18 @@ impl AdminClient {
         self.request(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 
-    /// Gets a segment of the log that begins at `from`. The body is empty if the log ends before it.
+    /// Gets a segment of the Raft log that begins at index `from`. The body is empty if the log ends before `from`.
     pub async fn log(&self, cluster: ClusterId, from: u64) -> Result<Bytes> {
         let path = format!("/v1/log?from={from}&cluster={cluster}");
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
+    /// Gets the directory of the backup archive that `quorate dev` keeps.
     pub async fn archive(&self) -> Result<ArchiveInfo> {
         self.get("/v1/archive").await
     }
 
+    /// Tells the node the state of a backup, so that `quorate cluster status` can show it.
     pub async fn report_backup(&self, report: &BackupReport) -> Result<()> {
         let body = serde_json::to_vec(report).expect("the report can be written as JSON");
         self.request(Method::POST, "/v1/backup", body.into()).await.map(drop)

@@ -55,6 +55,7 @@ impl Cluster {
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
         let deadline = self.deadline();
+        // Asking all nodes for their status may take a third of the time.
         let mut nodes = self.survey(share_of_time(deadline, 3)).await?.nodes;
         nodes.sort_by_key(|node| {
             let status = node.status.as_ref().ok();

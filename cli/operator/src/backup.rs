@@ -1,7 +1,8 @@
 //! Connects the backup (the crate `quorate_backup`) to a running cluster.
 //!
-//! [`Nodes`] gives the copier its log entries and snapshots. In the other direction, `report.rs` tells the nodes what
-//! the archive can restore. `development.rs` finds the archive that `quorate dev` keeps.
+//! The *copier* of that crate writes log entries and snapshots to an *archive*, and gets them from [`Nodes`]. In the
+//! other direction, `report.rs` tells the nodes what the archive can restore.
+//! `development.rs` finds the archive that `quorate dev` keeps.
 
 mod development;
 mod nodes;

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use crate::place::wrong_place;
 use crate::{CliError, Discovery, Exit, PayloadConverter, Slug};
 
-/// The payload of a module's error with a name (docs/internals/module-abi.md).
+/// The payload of a named error, which a module has declared in its schema (docs/internals/module-abi.md).
 #[derive(Deserialize)]
 struct NamedError {
+    /// The name of the error.
     error: String,
     message: Option<String>,
     fields: Box<RawValue>,
@@ -83,6 +84,7 @@ pub(crate) async fn application_error(
         Some(NamedError { error, fields, .. }) => format!(" ({error} {fields})"),
         None => String::new(),
     };
+    // If the module cannot convert its error, use the message of a named error, or else the raw payload.
     let message = match converter.to_json(PayloadKind::Error, &payload, None, deadline).await {
         // The JSON is usually a string, which is shown without its quotes.
         Ok(json) => serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()),
@@ -125,6 +127,7 @@ pub(crate) fn connect_error(error: &ConnectError, discovery: &Discovery) -> CliE
     }
 }
 
+/// Returns the error for a session that was not opened in time. `last` is the failure of the last attempt.
 fn connect_timeout(last: &AttemptError, discovery: &Discovery) -> CliError {
     let answers = discovery.answer_lines().join("\n  ");
     let details = format!("\n  {answers}\n  last attempt: {last}");

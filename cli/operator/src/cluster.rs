@@ -1,4 +1,7 @@
-//! The value that stands for one cluster.
+//! [`Cluster`], the starting point of all operations on one cluster.
+//!
+//! The *place* of a cluster is its position among the partitions of a service, such as `bank 2 of 4`. The *file of
+//! services* lists the endpoints of each place.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +56,7 @@ impl Cluster {
         &self.endpoints
     }
 
-    /// Remembers the endpoint of a member. A process that runs for long may outlive all nodes that it began with.
+    /// Remembers the endpoint of a member. A long-running process may outlive all nodes that it began with.
     pub(crate) fn add_endpoint(&mut self, endpoint: &str) {
         if !self.endpoints.iter().any(|known| known == endpoint) {
             self.endpoints.push(endpoint.to_owned());
@@ -107,7 +110,7 @@ impl Cluster {
         AdminClient::new(self.connector.clone(), admin, deadline)
     }
 
-    /// Checks that the admin API can accept the identity.
+    /// Checks that the admin API can accept the identity: it must have an operator's certificate that has not expired.
     pub fn check_operator(&self) -> Result<()> {
         self.connector.check_operator().map_err(CliError::from)
     }

@@ -13,7 +13,7 @@ write_old_names!(NodeHash, "consistency-check" was "checkpoint");
 pub(crate) fn is_too_old(error: &ErrorBody) -> bool {
     match error.known_code() {
         Some(ErrorCode::NotFound | ErrorCode::MethodNotAllowed) => true,
-        // These are the words of serde.
+        // serde writes these messages.
         Some(ErrorCode::InvalidRequest) => {
             error.message.contains("unknown field `") || error.message.contains("unknown variant `")
         }
@@ -21,7 +21,8 @@ pub(crate) fn is_too_old(error: &ErrorBody) -> bool {
     }
 }
 
-/// Returns true if a node before 0.1.3 has refused a session for the capability that names a partition.
+/// Returns true if a node before 0.1.3 has refused a session because the client named the partition that it expects.
+/// The client does that with a capability (a name and value of the session), whose name such a node reserves.
 pub(crate) fn knows_no_partitions(error: &ConnectError) -> bool {
     match error {
         ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {

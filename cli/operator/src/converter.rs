@@ -1,10 +1,13 @@
 //! Converts payloads between JSON and bytes. The active module does this, on a node.
+//!
+//! Conversions need the admin API, which the identity of a mere client cannot use. Such a client can still give and get
+//! JSON if the module's codec is JSON, because the bytes then need no conversion.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode};
+use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorCode};
 use quorate_core::module::PayloadKind;
 use serde_json::value::RawValue;
 use tokio::sync::OnceCell;
@@ -23,9 +26,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct PayloadConverter {
     cluster: Cluster,
+    /// The admin addresses of the nodes, in the order in which they are asked.
     admins: Vec<String>,
-    /// The client endpoints, if the identity cannot use the admin API.
-    client_only: Option<Vec<String>>,
+    /// The client endpoints at which to ask for the module's codec. Set only if the identity cannot use the admin API.
+    codec_endpoints: Option<Vec<String>>,
+    /// The cached answer of `codec_endpoints`.
     has_json_codec: OnceCell<bool>,
 }
 
@@ -35,16 +40,16 @@ impl Discovery {
         PayloadConverter {
             cluster: self.cluster.clone(),
             admins: self.admins(),
-            client_only: if can_convert { None } else { Some(self.all_endpoints()) },
+            codec_endpoints: if can_convert { None } else { Some(self.all_endpoints()) },
             has_json_codec: OnceCell::new(),
         }
     }
 }
 
 impl PayloadConverter {
-    /// Returns true if this process cannot ask for conversions, and the module needs none.
+    /// Returns true if the identity cannot use the admin API, and the module's codec is JSON.
     async fn skips_conversion(&self, deadline: Instant) -> bool {
-        let Some(endpoints) = &self.client_only else { return false };
+        let Some(endpoints) = &self.codec_endpoints else { return false };
         let ask = || async {
             let described = self.cluster.describe(endpoints.clone(), deadline).await;
             described.is_ok_and(|described| described.description.codec == "json")
@@ -83,6 +88,7 @@ impl PayloadConverter {
         index: Option<u64>,
         deadline: Instant,
     ) -> Result<Box<RawValue>> {
+        // The payload of an application error is text, even if the codec is JSON.
         if kind != PayloadKind::Error
             && self.skips_conversion(deadline).await
             && let Ok(json) = serde_json::from_slice(payload)
@@ -94,18 +100,18 @@ impl PayloadConverter {
         self.convert(&request, deadline).await?.json.ok_or_else(incomplete_response)
     }
 
-    /// Converts an answer for the user: to JSON if `is_json`, else to hexadecimal. `index` is the
-    /// log entry of the answer. If the conversion fails, logs a warning and returns the bytes,
-    /// because the call itself has succeeded.
+    /// Prepares an answer for the user: as JSON if `wants_json`, and otherwise as bytes. `index` is the log entry of
+    /// the answer. A failed conversion only logs a warning and returns the bytes, because the call itself has
+    /// succeeded.
     pub async fn to_user(
         &self,
-        is_json: bool,
+        wants_json: bool,
         kind: PayloadKind,
         payload: Vec<u8>,
         index: u64,
         deadline: Instant,
     ) -> UserPayload {
-        if !is_json {
+        if !wants_json {
             return UserPayload::Bytes(payload);
         }
         match self.to_json(kind, &payload, Some(index), deadline).await {
@@ -117,18 +123,20 @@ impl PayloadConverter {
         }
     }
 
-    /// Asks the nodes in turn, and again while one of them is still loading its first module.
+    /// Asks the nodes in turn. If none converts, and one has said that it has no module yet, tries again until
+    /// `deadline`.
     async fn convert(
         &self,
         request: &ConversionRequest,
         deadline: Instant,
     ) -> Result<ConversionResponse> {
         let hint = format!("{ADMIN_HINT}; --hex and --file work without them");
-        let is_starting = AtomicBool::new(false);
+        // Atomic, because the closure that sets it must be `Fn`.
+        let is_any_node_starting = AtomicBool::new(false);
         loop {
             let post = async |admin: AdminClient| match admin.convert(request).await {
                 Err(error) if error.is_refused_with(ErrorCode::NoModule) => {
-                    is_starting.store(true, Ordering::Relaxed);
+                    is_any_node_starting.store(true, Ordering::Relaxed);
                     Err(NodeError::TryNext(error.to_string()))
                 }
                 answer => answer.map_err(conversion_error),
@@ -136,7 +144,8 @@ impl PayloadConverter {
             let answer: Result<ConversionResponse, _> =
                 self.cluster.first_answer(&self.admins, deadline, &hint, post).await;
             let is_unanswered = matches!(&answer, Err(error) if error.slug() == Slug::Unreachable);
-            if !is_unanswered || !is_starting.load(Ordering::Relaxed) {
+            let is_worth_waiting = is_unanswered && is_any_node_starting.load(Ordering::Relaxed);
+            if !is_worth_waiting {
                 return answer;
             }
             if Instant::now() + RETRY_PAUSE >= deadline {
@@ -148,21 +157,23 @@ impl PayloadConverter {
     }
 }
 
+/// Decides whether another node is asked. Every node would refuse an invalid payload, or a module without JSON.
 fn conversion_error(error: RequestError) -> NodeError {
-    NodeError::Final(match error {
-        RequestError::Refused(status, error)
-            if status.is_client_error()
-                && status != StatusCode::FORBIDDEN
-                && !is_too_old(&error) =>
-        {
-            CliError::input(error.message)
+    match error {
+        RequestError::Refused(status, error) if is_invalid_payload(status, &error) => {
+            NodeError::Final(CliError::input(error.message))
         }
         RequestError::Refused(_, error) if error.known_code() == Some(ErrorCode::NoJson) => {
-            CliError::new(Exit::USAGE, Slug::NoJson, error.message)
-                .hint("give the payload as bytes, with --hex or --file")
+            let error = CliError::new(Exit::USAGE, Slug::NoJson, error.message);
+            NodeError::Final(error.hint("give the payload as bytes, with --hex or --file"))
         }
-        other => return other.into(),
-    })
+        other => other.into(),
+    }
+}
+
+/// A status 4xx blames the payload, unless the identity lacks a right, or the node is too old to know the route.
+fn is_invalid_payload(status: StatusCode, error: &ErrorBody) -> bool {
+    status.is_client_error() && status != StatusCode::FORBIDDEN && !is_too_old(error)
 }
 
 fn incomplete_response() -> CliError {
@@ -202,7 +213,7 @@ mod tests {
         let converter = PayloadConverter {
             cluster,
             admins,
-            client_only: None,
+            codec_endpoints: None,
             has_json_codec: OnceCell::new(),
         };
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;

@@ -46,6 +46,7 @@ pub use self::watch::describe_step;
 pub struct Deployment<'a> {
     /// The compiled module.
     pub code: &'a Bytes,
+    /// Says whether the existing data is kept or deleted.
     pub mode: Mode,
     pub settings: &'a ActivationSettings,
     pub dialog: &'a dyn Dialog,
@@ -62,7 +63,7 @@ impl Deployment<'_> {
         hash == Some(self.hash().as_str())
     }
 
-    /// Returns `None` also for an invalid module. The leader says what is wrong with it.
+    /// Returns `None` if the module has no schema, or is invalid. The leader says what is wrong with an invalid one.
     fn schema(&self) -> Option<Schema> {
         Schema::of_module(self.code).ok().flatten()
     }
@@ -83,8 +84,8 @@ pub struct ActivationSettings {
     pub accepted_paths: Vec<String>,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
-    /// The longest time for which commands may wait for a migration or for indexes. Without a limit, a long pause
-    /// leads to a question.
+    /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is
+    /// asked before a long pause.
     pub max_pause: Option<Duration>,
 }
 
@@ -99,7 +100,7 @@ pub struct DeployedModule {
     pub hash: String,
     /// The index of the log entry that has activated the module.
     pub index: String,
-    /// `None` for a rollback, which uploads nothing.
+    /// The number of chunks that the cluster did not have yet. `None` for a rollback, which uploads nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks_sent: Option<u32>,
     /// The ids of the nodes that have applied the activation.

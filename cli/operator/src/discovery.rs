@@ -1,4 +1,8 @@
 //! Finds the members of a cluster and its leader, by asking all endpoints at once. This needs no session.
+//!
+//! Each node answers with a *topology*: the members and the leader that it knows. Usually it is asked at its client
+//! endpoint. With `--via`, only the admin port of one node is reachable. That node opens *tunnels* to the other
+//! members, which are then asked through their admin API.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -18,7 +22,7 @@ use crate::identity::NEEDS_IDENTITY;
 use crate::survey::members_in;
 use crate::{AdminClient, CliError, Cluster, Exit, Identity, RequestError, Result, Slug};
 
-/// Time for the other endpoints, once one has named the members.
+/// Time that the other endpoints still get to answer, once one endpoint has named the members.
 const GRACE_TIME: Duration = Duration::from_secs(2);
 
 /// A cluster, and the members that it had a moment ago. There is at least one member.
@@ -47,14 +51,22 @@ pub(crate) enum EndpointError {
     Other(String),
 }
 
+/// Orders the answers: the greatest value is the best. The fields are compared from top to bottom.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_enough: bool,
+    has_leader: bool,
+    has_members: bool,
+}
+
 impl Cluster {
     /// Finds the leader. If no node knows a leader, returns only the members.
     pub async fn discover(&self, deadline: Instant) -> Result<Discovery> {
         self.discover_leader(self.endpoints(), None, deadline).await
     }
 
-    /// Finds the leader, and prefers one that is not at the admin address `failed`. A leader that is cut
-    /// off still names itself.
+    /// Finds the leader. `failed` is the admin address at which a request has just failed. The node there may be cut
+    /// off and still name itself, so an answer with a different leader is preferred.
     pub(crate) async fn discover_leader(
         &self,
         endpoints: &[String],
@@ -73,14 +85,14 @@ impl Cluster {
         self.discover_until(self.endpoints(), deadline, GRACE_TIME, has_members).await
     }
 
-    /// Waits for all endpoints. Silent ones take at most half of the time.
+    /// Collects the answers of all endpoints. Once one has named the members, the others get half of the total time.
     pub(crate) async fn discover_all(&self, deadline: Instant) -> Result<Discovery> {
         let grace = deadline.saturating_duration_since(Instant::now()) / 2;
         self.discover_until(self.endpoints(), deadline, grace, |_| false).await
     }
 
-    /// Asks all endpoints at once. Stops at the first answer that is enough, or `grace` after the first answer
-    /// that names any members.
+    /// Asks all endpoints at once, and keeps the best answer. Stops at the first answer that `is_enough`, or `grace`
+    /// after the first answer that names any members.
     async fn discover_until(
         &self,
         endpoints: &[String],
@@ -90,34 +102,31 @@ impl Cluster {
     ) -> Result<Discovery> {
         let mut best = None;
         let mut endpoints = endpoints.to_vec();
-        let mut tunnelled = Vec::new();
+        let mut tunnelled_members = Vec::new();
         if let Some(via) = self.tunnel() {
-            // Tunnels lead only to the members that this node knows.
+            // Tunnels lead only to the members that the node at `via` knows, so these replace the given endpoints.
             let topology = self.ask_tunnel_node(via, deadline).await?;
             endpoints = client_endpoints(&topology.members);
-            tunnelled.clone_from(&topology.members);
+            tunnelled_members.clone_from(&topology.members);
             best = Some(topology);
         }
-        let ask = async |endpoint: &String| {
-            let result = match tunnelled.iter().find(|member| member.client == *endpoint) {
-                Some(member) => {
-                    let answer = ask_admin_api(self.node(&member.admin, deadline)).await;
-                    answer.map_err(|error| EndpointError::Other(error.to_string()))
-                }
-                None => self.ask_endpoint(endpoint).await,
-            };
-            EndpointAnswer { endpoint: endpoint.clone(), result }
-        };
-        let mut pending: FuturesUnordered<_> = endpoints.iter().map(&ask).collect();
+        let mut pending = FuturesUnordered::new();
+        for endpoint in &endpoints {
+            let tunnelled = tunnelled_members.iter().find(|member| member.client == *endpoint);
+            pending.push(self.ask_for_topology(endpoint, tunnelled, deadline));
+        }
 
-        let rank = |topology: &Topology| {
-            (is_enough(topology), leader_of(topology).is_some(), !topology.members.is_empty())
+        let rank = |topology: &Topology| Rank {
+            is_enough: is_enough(topology),
+            has_leader: leader_of(topology).is_some(),
+            has_members: !topology.members.is_empty(),
         };
         let mut wait_until = deadline;
         let mut answers = Vec::new();
         while !best.as_ref().is_some_and(&is_enough) {
             let Ok(Some(answer)) = timeout_at(wait_until, pending.next()).await else {
-                add_silent(&mut answers, &endpoints);
+                // The time is up, or all endpoints have answered.
+                add_timeouts(&mut answers, &endpoints);
                 break;
             };
             if let Ok(topology) = &answer.result {
@@ -137,6 +146,23 @@ impl Cluster {
         }
     }
 
+    /// `tunnelled` is the member at `endpoint`, if it must be asked through a tunnel.
+    async fn ask_for_topology(
+        &self,
+        endpoint: &str,
+        tunnelled: Option<&Member>,
+        deadline: Instant,
+    ) -> EndpointAnswer {
+        let result = match tunnelled {
+            Some(member) => {
+                let answer = ask_admin_api(self.node(&member.admin, deadline)).await;
+                answer.map_err(|error| EndpointError::Other(error.to_string()))
+            }
+            None => self.ask_endpoint(endpoint).await,
+        };
+        EndpointAnswer { endpoint: endpoint.to_owned(), result }
+    }
+
     async fn ask_tunnel_node(&self, via: &str, deadline: Instant) -> Result<Topology> {
         if !self.identity().is_none_or(Identity::is_operator) {
             return Err(tunnel_not_allowed("--via needs the identity of an operator"));
@@ -150,6 +176,7 @@ impl Cluster {
 
     async fn ask_endpoint(&self, endpoint: &str) -> Result<Topology, EndpointError> {
         let mut connection = self.connect(endpoint).await?;
+        // This connection carries only one request, so any nonce will do.
         let nonce = Nonce::new(1).expect("one is not zero");
         let request = ClientMessage::TopologyRequest { nonce };
         let frame = request.encode().expect("a topology request can always be encoded");
@@ -196,6 +223,7 @@ impl Discovery {
     /// Returns the admin addresses of all members, the leader's first.
     pub(crate) fn admins(&self) -> Vec<String> {
         let mut members: Vec<&Member> = self.topology.members.iter().collect();
+        // The key is false only for the leader, and false sorts first.
         members.sort_by_key(|member| Some(member.node) != self.topology.leader);
         members.into_iter().map(|member| member.admin.clone()).collect()
     }
@@ -214,7 +242,8 @@ impl Discovery {
         without_duplicates(answered.chain(self.usable_endpoints()).chain(members))
     }
 
-    /// Returns the given endpoints. Through a tunnel, only those of members can be reached.
+    /// Returns the endpoints that the user has given. With `--via`, returns those of the members, since tunnels lead
+    /// only to them.
     fn usable_endpoints(&self) -> Vec<String> {
         match self.cluster.tunnel() {
             Some(_) => client_endpoints(&self.topology.members),
@@ -241,6 +270,7 @@ impl Discovery {
 impl From<TransportError> for EndpointError {
     fn from(error: TransportError) -> Self {
         if let Some(io_error) = error.source.downcast_ref::<io::Error>() {
+            // The handshake of ZeroMQ fails with this kind if the node demands encryption.
             if io_error.kind() == io::ErrorKind::Unsupported {
                 return Self::NeedsIdentity;
             }
@@ -270,7 +300,7 @@ async fn ask_admin_api(node: AdminClient) -> Result<Topology, RequestError> {
 }
 
 /// Records a timeout for each of the endpoints that has not answered.
-fn add_silent(answers: &mut Vec<EndpointAnswer>, endpoints: &[String]) {
+fn add_timeouts(answers: &mut Vec<EndpointAnswer>, endpoints: &[String]) {
     for endpoint in endpoints {
         if answers.iter().all(|answer| answer.endpoint != *endpoint) {
             let result = Err(EndpointError::Other(TIMED_OUT.to_owned()));

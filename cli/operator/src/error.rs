@@ -1,4 +1,6 @@
 //! Errors as the command line and the console report them: a stable slug, a message, a hint and an exit code.
+//!
+//! A *slug* is the name of an error, such as `no-leader`. Scripts can rely on it, and it has a page in docs/errors.
 
 use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
 use quorate_node::config;
@@ -10,13 +12,14 @@ use crate::{Exit, Slug};
 
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
-/// Error of a command. It can have several messages.
+/// Error of a command. It can have several messages, such as one for each mistake in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CliError(Box<Details>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Details {
     exit: Exit,
+    /// The slug of the whole error, by which code and scripts decide. A terminal shows the slug of each message.
     slug: Slug,
     messages: Vec<Message>,
 }
@@ -65,7 +68,7 @@ impl CliError {
         self
     }
 
-    /// Begins the first message with its subject, such as a partition.
+    /// Puts `subject` in front of the first message, as in `bank 2 of 4: no node leads`.
     pub fn about(mut self, subject: &str) -> Self {
         if let Some(message) = self.0.messages.first_mut() {
             message.text = format!("{subject}: {}", message.text);
@@ -73,7 +76,7 @@ impl CliError {
         self
     }
 
-    /// Appends the messages of another error. The exit code and the slug stay.
+    /// Appends the messages of another error. Keeps the exit code and the slug of `self`.
     pub fn and(mut self, other: Self) -> Self {
         self.0.messages.extend(other.0.messages);
         self
@@ -123,7 +126,8 @@ impl CliError {
         shown
     }
 
-    /// Formats the error like one of the admin API.
+    /// Formats the error in the JSON of the admin API. That has room for one message and one hint, so the messages are
+    /// joined, and only the first hint is kept.
     pub fn json(&self) -> String {
         let with_location = |message: &Message| match &message.location {
             Some(location) => format!("{}\n{location}", message.text),
@@ -154,6 +158,7 @@ impl From<config::Error> for CliError {
     }
 }
 
+/// Converts an error that a node has sent through the admin API.
 impl From<ErrorBody> for CliError {
     fn from(error: ErrorBody) -> Self {
         if is_too_old(&error) {
@@ -171,6 +176,7 @@ impl From<ErrorBody> for CliError {
             _ => Exit::REFUSED,
         };
         let text = match slug {
+            // This slug stands for many codes, so the message shows the one that the node has sent.
             Slug::NodeError => format!("{} ({})", error.message, error.code),
             _ => error.message,
         };
@@ -182,9 +188,13 @@ impl From<ErrorBody> for CliError {
     }
 }
 
-/// Returns the slug for an error of a node. Only a known refusal means that nothing was applied.
+/// Returns the slug for the error code of a node.
+///
+/// Only a code that is known as a refusal proves that nothing was applied. A timeout, or a code of a later release,
+/// becomes `NodeError`, whose exit code says that the outcome is unknown.
 fn slug_of(error: &ErrorBody) -> Slug {
     use ErrorCode::*;
+    // Many codes are slugs themselves.
     if let Some(slug) = Slug::of(&error.code) {
         return slug;
     }
@@ -194,7 +204,7 @@ fn slug_of(error: &ErrorBody) -> Slug {
             Slug::MembersRefused
         }
         Some(code) if code.is_refusal() => Slug::NotApplied,
-        // An activation fails with the name of the admission rule that the module breaks.
+        // If a node does not admit a module, the code is the name of the broken rule, such as `module-import`.
         None if is_admission_rule(&error.code) => Slug::ModuleRejected,
         _ => Slug::NodeError,
     }

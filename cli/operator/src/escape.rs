@@ -1,8 +1,7 @@
-//! Keeps text of other users from controlling the terminal.
+//! Escapes untrusted text, such as the log of a module, so that it cannot control the terminal.
 
 /// Escapes control characters as in JSON, except line ends and tabs. Characters that change the
-/// direction of text are escaped too. The text may come from other users, and must not control the
-/// terminal.
+/// direction of text are escaped too.
 pub fn escape_controls(text: &str) -> String {
     escape(text, |char| matches!(char, '\n' | '\t'))
 }

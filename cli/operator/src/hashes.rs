@@ -26,7 +26,9 @@ pub struct HashComparison {
     pub nodes: Vec<NodeHash>,
 }
 
-/// The answer of one node: a hash or an error. `compat.rs` implements `Serialize`, to add an old name of a field.
+/// The answer of one node: a hash or an error.
+///
+/// `remote = "Self"` derives only a plain function. `compat.rs` wraps it in `Serialize`, and adds a field's old name.
 #[derive(Debug, Serialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct NodeHash {
@@ -119,7 +121,8 @@ impl HashComparison {
         for (node, status) in self.nodes.iter_mut().zip(statuses) {
             let Ok(status) = status else { continue };
             if status.node_id.to_string() != node.node_id {
-                // The nodes of a seat share their address, so the hash came from a different node.
+                // A different node has taken over the address, so the hash is not this member's. For example, a host
+                // has lost its data directory, and has joined again with a new id.
                 node.hash = None;
                 node.error = Some(format!("node {} answers at its address", status.node_id));
                 self.equal = false;

@@ -40,13 +40,13 @@ impl Cluster {
             return Err(refusal.clone().into());
         }
         let Some(leader_admin) = admin_of_leader(&survey) else {
-            return Ok(ClusterReport::new(survey, Ok(Vec::new())));
+            return Ok(report_without_members(survey));
         };
         let members = match Box::pin(self.list_members(&leader_admin)).await {
             Ok(members) => members,
             // Nodes of 0.1.2 do not list the members for the role `backup`.
             Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
-                return Ok(ClusterReport::new(survey, Ok(Vec::new())));
+                return Ok(report_without_members(survey));
             }
             Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
         };
@@ -66,6 +66,11 @@ impl Cluster {
     fn leader_at(&self, admin: &str) -> LeaderClient {
         self.leader(Instant::now() + LEADER_TIMEOUT).at(admin.to_owned())
     }
+}
+
+/// Judges the cluster by the statuses alone. The missing list of members does not count as a problem.
+fn report_without_members(survey: Survey) -> ClusterReport {
+    ClusterReport::new(survey, Ok(Vec::new()))
 }
 
 /// Returns the first refusal, if no node has given its status.

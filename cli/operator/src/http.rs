@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::identity::{Identity, NEEDS_IDENTITY, not_allowed};
 use crate::tunnel::{self, Port};
 
-/// Longest body of a response, in bytes.
+/// Maximum size of the body of a response: 16 MiB.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub(crate) const TIMED_OUT: &str = "no answer in time";
 
@@ -152,12 +152,14 @@ impl Connector {
         }
     }
 
-    /// Tells a refusal by TLS from a broken connection. A node checks the certificate of an operator only after
-    /// the operator's side of the handshake has ended, so the refusal arrives in place of the response.
+    /// Decides whether a failed exchange means that the node refuses this process, or only that the connection broke.
+    ///
+    /// For this process, the TLS handshake ends before the node has checked its certificate. So a refusal does not
+    /// fail the handshake. It arrives later, as a TLS alert in place of the response.
     pub(crate) fn classify(&self, error: &AnyError) -> RequestError {
         let text = ErrorChain(&**error).to_string();
         if self.identity.is_none() {
-            // A TLS alert is not valid HTTP.
+            // A secure node answers a plain request with a TLS alert, which hyper cannot parse as HTTP.
             if error.downcast_ref().is_some_and(hyper::Error::is_parse) {
                 let hint = "--identity, or QUORATE_IDENTITY, must name the identity of an operator";
                 return RequestError::forbidden(not_allowed(NEEDS_IDENTITY.to_owned(), hint));

@@ -30,7 +30,8 @@ pub struct Identity {
     tls: Option<Tls>,
 }
 
-/// The identities that have been read. Partitions often share one, and its warning should appear only once.
+/// The identities that have been read. Partitions often share an identity, and the warning that its certificate
+/// expires should appear only once.
 #[derive(Debug, Default)]
 pub struct Identities(Vec<Arc<Identity>>);
 
@@ -77,6 +78,7 @@ impl Identity {
     /// Returns true for an operator who may change the cluster.
     pub(crate) fn is_administrator(&self) -> bool {
         let Some(tls) = &self.tls else { return false };
+        // The certificate names the role as a suffix, as in `alice.admin` or `bob.viewer`.
         tls.names().iter().any(|name| name.ends_with(".admin"))
     }
 

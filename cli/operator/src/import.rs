@@ -10,6 +10,9 @@
 //! 3. Look for common mistakes, with the module's schema (`mistakes.rs`).
 //! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
 //! 5. Send the remaining commands, one at a time.
+//!
+//! A *run* is one call of `import`. A *target* is one cluster of the import, with its journal, so a service has a
+//! target for each partition. The `Past` of a cluster is the result of step 2.
 
 mod file;
 mod journal;
@@ -38,9 +41,10 @@ const FROM_LINE_HINT: &str = "nothing was sent; `--from-line N` sends all comman
 pub struct ImportOptions {
     /// Sends all commands from this line on as new ones, whatever earlier runs have sent.
     pub from_line: Option<usize>,
-    /// Accepts a time that looks like seconds or milliseconds. As microseconds, it is early in 1970.
+    /// Accepts timestamps in early 1970. They are refused by default, because they are usually seconds or milliseconds
+    /// in a field that expects microseconds.
     pub allows_1970: bool,
-    /// `None` stands for the user's directory for state.
+    /// `None` stands for `$XDG_STATE_HOME/quorate`, or else `~/.local/state/quorate`.
     pub journal_directory: Option<PathBuf>,
 }
 
@@ -63,7 +67,7 @@ pub async fn import(
     check_from_line(file, from_line)?;
     let directory = match &options.journal_directory {
         Some(directory) => directory.clone(),
-        None => state_directory()?,
+        None => default_journal_directory()?,
     };
     let clusters = partitions.all()?;
 
@@ -86,6 +90,8 @@ pub async fn import(
     progress.begin(file.count as u64, "sending commands");
     let result = send_all(&mut targets, file, &router, from_line, progress).await;
     progress.end();
+    // A pipe has no path, so later runs recognise it by its first command. The journals keep the hash of a pipe that
+    // was imported to its end, so that a different input with the same first command is not taken for its continuation.
     let finished_pipe = if result.is_ok() { file.pipe_hash.as_deref() } else { None };
     for target in &mut targets {
         target.end_run(finished_pipe)?;
@@ -94,7 +100,7 @@ pub async fn import(
     Ok(Imported { applied, skipped: file.count - applied })
 }
 
-/// Also accepts the line after the last command, with which all commands are skipped.
+/// Checks that `from_line` is in the file. The line after the last command is allowed too, and skips all commands.
 fn check_from_line(file: &CommandFile, from_line: Option<usize>) -> Result<()> {
     let max = file.last_line + 1;
     if from_line.is_some_and(|line| !(1..=max).contains(&line)) {
@@ -103,7 +109,7 @@ fn check_from_line(file: &CommandFile, from_line: Option<usize>) -> Result<()> {
     Ok(())
 }
 
-fn state_directory() -> Result<PathBuf> {
+fn default_journal_directory() -> Result<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(state) = variable("XDG_STATE_HOME") {
         return Ok(state.join("quorate"));
@@ -114,13 +120,15 @@ fn state_directory() -> Result<PathBuf> {
     }
 }
 
-/// Fails if a cluster was restored after an earlier run. Only the user can find out which commands have survived.
+/// Fails if a cluster was restored from a backup after an earlier run. Only the user can find out which commands the
+/// backup had.
 fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
     let restored: Vec<_> = pasts.iter().filter(|past| past.is_restored).collect();
     if restored.is_empty() {
         return Ok(());
     }
     let text = format!("{} was sent to the cluster from which this one was restored", file.name);
+    // If the service has several partitions, name the restored ones, as in `bank 2 of 4`.
     let places = restored.iter().filter_map(|past| past.cluster.place());
     let partition_names: Vec<_> =
         places.filter(|place| place.count > 1).map(ToString::to_string).collect();
@@ -131,7 +139,7 @@ fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
     Err(CliError::input(text).about(&partition_names.join(", ")).hint(hint))
 }
 
-/// Gets the schema of the active module. Only an import into several partitions cannot do without it.
+/// Gets the schema of the active module. Several partitions need it to route the commands. One cluster can do without.
 async fn find_schema(partitions: &Partitions, deadline: Instant) -> Result<Option<Schema>> {
     match partitions.described_schema(deadline).await {
         Ok(schema) => Ok(Some(schema)),
@@ -147,15 +155,16 @@ fn open_targets(pasts: Vec<Past<'_>>, from_line: Option<usize>) -> Result<Vec<Ta
     for past in pasts {
         let cluster = past.cluster;
         // After a restore, `from_line` concerns only the restored partitions. The others have lost nothing.
-        let own_from_line = if is_any_restored && !past.is_restored { None } else { from_line };
+        let keeps_its_journal = is_any_restored && !past.is_restored;
+        let own_from_line = if keeps_its_journal { None } else { from_line };
         let target = Target::open(past, own_from_line);
         targets.push(target.map_err(|error| cluster.name_partition(error))?);
     }
     Ok(targets)
 }
 
-/// Reads the whole file, so that each target knows where it continues. Saves the journals only if all of them fit the
-/// file.
+/// Shows every command to every target, so that each finds out where it continues. Fails if the file differs from what
+/// a journal has recorded as sent. Otherwise saves the journals.
 fn resume_targets(
     targets: &mut [Target<'_>],
     file: &CommandFile,
@@ -179,7 +188,7 @@ fn resume_targets(
     targets.iter().try_for_each(Target::save_journal)
 }
 
-/// Returns the number of commands that this run has applied.
+/// Sends each command that is not done yet to its target. Returns the number of commands that this run has applied.
 async fn send_all(
     targets: &mut [Target<'_>],
     file: &CommandFile,
@@ -188,13 +197,14 @@ async fn send_all(
     progress: &dyn Progress,
 ) -> Result<usize> {
     let mut applied = 0;
-    // The index of the target whose last command is applied, but is still pending in the file of its journal.
+    // A target writes the outcome of a command to its journal only when it sends its next command. This is the index of
+    // the target that has such an unwritten outcome.
     let mut unsaved: Option<usize> = None;
     for (position, command) in router.commands().enumerate() {
         let RoutedCommand { line, target_index } = command.map_err(|error| {
             error.hint("run the command again, without `--from-line`; it applies no line twice")
         })?;
-        // The next command for that target would save its journal, but it may come much later.
+        // When the import moves on to a different target, the next command of the previous one may come much later.
         if let Some(previous) = unsaved
             && previous != target_index
         {
@@ -235,7 +245,7 @@ fn stopped_at(
         Some(_) => "the command without `--from-line`",
     };
 
-    // It is too late to repeat the command safely.
+    // The cluster may have applied the command and forgotten its idempotency key, so a repeat is not safe any more.
     if error.slug() == Slug::OutcomeUnknown {
         let hint = format!(
             "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"

@@ -12,7 +12,8 @@ use crate::call_errors::{application_error, trap_error};
 use crate::session::attempt_timeout;
 use crate::{CliError, Cluster, Exit, PayloadConverter, Result, Slug, UserPayload};
 
-/// The cluster remembers an idempotency key for an hour. The rest is left for the last attempt.
+/// Time for which a command can be repeated safely. The cluster remembers an idempotency key for an hour, which leaves
+/// five minutes for the last attempt.
 pub(crate) const REPEATABLE_TIME: Duration = Duration::from_secs(55 * 60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -32,7 +33,7 @@ impl KeyedCommand {
 
 /// The final outcome of a command.
 pub(crate) enum KeyedOutcome {
-    /// Has the index of the log entry, or 0 for some repeats.
+    /// Has the index of the log entry that executed the command. It is 0 if the cluster names no entry for a repeat.
     Applied(u64),
     /// The cluster gives this answer to every repeat.
     Refused(CliError),
@@ -62,6 +63,7 @@ impl KeyedSender {
         let deadline = self.cluster.deadline();
         let mut failures = 0;
         loop {
+            // The attempt takes the connection, and puts it back only after a success. So a retry connects again.
             let attempt = async {
                 let mut connection = match self.connection.take() {
                     Some(connection) => connection,
@@ -77,7 +79,8 @@ impl KeyedSender {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => error,
             };
-            if error.exit() != Exit::UNREACHABLE || Instant::now() + RETRY_PAUSE >= deadline {
+            let is_temporary = error.exit() == Exit::UNREACHABLE;
+            if !is_temporary || Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(error);
             }
             failures += 1;
@@ -96,8 +99,8 @@ struct KeyedConnection {
 }
 
 impl KeyedConnection {
-    /// Connects to the leader. After `failures`, tries the given endpoints in turn, because the address that
-    /// the leader names may be out of reach.
+    /// Connects to the leader. `failures` counts the failed attempts. Each one moves on to the next endpoint, because
+    /// the address that the leader names may be out of reach.
     async fn open(cluster: &Cluster, failures: usize, deadline: Instant) -> Result<Self> {
         cluster.check_client_access()?;
         let discovery = cluster.discover(deadline).await?;
@@ -114,6 +117,7 @@ impl KeyedConnection {
     async fn encode(&self, command: &KeyedCommand, deadline: Instant) -> Result<Vec<u8>> {
         let payload = command.payload.clone();
         let message = ClientMessage::KeyedCommand {
+            // Only one command is in flight, so any number will do.
             correlation: 1,
             key: command.idempotency_key,
             lifetime: KeyLifetime::Hours,
@@ -132,6 +136,7 @@ impl KeyedConnection {
             outgoing.send(frame).await.ok()?;
             loop {
                 let message = ServerMessage::decode(&incoming.recv().await?).ok()?;
+                // The protocol uses this message for the outcome of a keyed command too.
                 if let ServerMessage::QueryResponse { applied_index, outcome, .. } = message {
                     return Some((applied_index.get(), outcome));
                 }
@@ -142,7 +147,7 @@ impl KeyedConnection {
         };
         let refused = |slug, text: &str| CliError::new(Exit::REFUSED, slug, text);
         match outcome {
-            // The cluster keeps no large response, but knows that its command has succeeded.
+            // `Evicted` answers a repeat: the command has succeeded, but its response was too large to keep.
             Outcome::Success { .. } | Outcome::Evicted => Ok(KeyedOutcome::Applied(index)),
             Outcome::ApplicationError { code, payload } => {
                 let error = application_error(&self.converter, code, payload, deadline).await;

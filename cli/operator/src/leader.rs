@@ -10,7 +10,7 @@ use crate::{AdminClient, CliError, Cluster, Exit, RequestError, Result, Slug};
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Policy for a request that the leader may have done, but did not confirm.
+/// Policy for a request that the leader may have carried out, but did not confirm.
 #[derive(Debug, Clone, Copy)]
 pub enum UnconfirmedPolicy {
     /// Retry: the request changes nothing that users notice.
@@ -18,7 +18,8 @@ pub enum UnconfirmedPolicy {
     /// Retry, because doing the request twice has no further effect. If no attempt succeeds, the
     /// outcome is unknown. The hint says how to find it out.
     RetryThenUnknown(&'static str),
-    /// Report an unknown outcome, because a second attempt would get a misleading answer.
+    /// Report an unknown outcome at once, with this hint. A second attempt would get a misleading answer, such as "no
+    /// such session" after the first attempt has closed it.
     Unknown(&'static str),
 }
 
@@ -41,7 +42,7 @@ impl MovableDeadline {
         *self.0.borrow()
     }
 
-    /// Leaves at least `time` from now on.
+    /// Postpones the deadline, if necessary, so that at least `time` remains.
     pub(crate) fn allow(&self, time: Duration) {
         self.0.send_replace(self.get().max(Instant::now() + time));
     }
@@ -78,7 +79,8 @@ pub(crate) struct LeaderClient {
     pub(crate) deadline: MovableDeadline,
     /// The admin address for the next attempt. `None` if the leader must be found first.
     admin: Option<String>,
-    /// The given endpoints, and those of the members that were found last. `None` until a node has answered.
+    /// The endpoints at which to look for the leader: the user's, and those of the members that the last search has
+    /// found. `None` until a search has succeeded.
     known_endpoints: Option<Vec<String>>,
 }
 
@@ -88,8 +90,9 @@ impl LeaderClient {
         Self { admin: Some(admin), ..self }
     }
 
-    /// Returns the admin address of the leader. Prefers one that has not just `failed`.
-    async fn find(&mut self, failed: Option<&str>) -> Result<String> {
+    /// Returns the admin address for the next attempt. A remembered address is used only once, unless the caller puts
+    /// it back. Without one, searches for the leader, and prefers one that is not at the address `failed`.
+    async fn take_or_find_leader(&mut self, failed: Option<&str>) -> Result<String> {
         if let Some(admin) = self.admin.take() {
             return Ok(admin);
         }
@@ -107,15 +110,16 @@ impl LeaderClient {
         unconfirmed: UnconfirmedPolicy,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
-        // If one attempt has an unknown outcome, so has the whole request.
-        let mut unknown: Option<CliError> = None;
+        // The error of an attempt that the leader may have carried out. If the retries end without an answer, this
+        // error is reported instead of the last one, which would suggest that nothing has happened.
+        let mut unknown_outcome: Option<CliError> = None;
         let mut pause = RETRY_PAUSE;
-        let mut failed = None;
+        let mut failed_admin = None;
         loop {
-            let next = match self.find(failed.as_deref()).await {
+            let next = match self.take_or_find_leader(failed_admin.as_deref()).await {
                 // If no node has ever answered, the endpoints are probably wrong.
                 Err(error) if self.known_endpoints.is_none() => {
-                    return Err(unknown.unwrap_or(error));
+                    return Err(unknown_outcome.unwrap_or(error));
                 }
                 Err(error) => NextStep::Retry(error),
                 Ok(admin) => match send(self.cluster.node(&admin, self.deadline.get())).await {
@@ -125,29 +129,20 @@ impl LeaderClient {
                     }
                     Err(error) => {
                         let next = next_step(&admin, error, unconfirmed);
-                        failed = Some(admin);
+                        failed_admin = Some(admin);
                         next
                     }
                 },
             };
             match next {
                 NextStep::FollowLeader(admin) => self.admin = Some(admin),
-                NextStep::Fail(error) => {
-                    return Err(match unknown {
-                        // An earlier attempt may have activated the module, and someone else may
-                        // have replaced it since.
-                        Some(unknown) if error.slug() == Slug::ModuleSuperseded => {
-                            unknown.and(error)
-                        }
-                        _ => error,
-                    });
-                }
+                NextStep::Fail(error) => return Err(final_error(error, unknown_outcome)),
                 NextStep::Retry(error) => {
                     if error.slug() == Slug::OutcomeUnknown {
-                        unknown = Some(error.clone());
+                        unknown_outcome = Some(error.clone());
                     }
                     if Instant::now() + pause >= self.deadline.get() {
-                        return Err(unknown.unwrap_or(error));
+                        return Err(unknown_outcome.unwrap_or(error));
                     }
                 }
             }
@@ -157,10 +152,24 @@ impl LeaderClient {
     }
 }
 
+/// Returns the error for a request whose last attempt has failed for good.
+///
+/// `ModuleSuperseded` says that someone else has activated a module. If an earlier attempt has an unknown outcome, that
+/// attempt may have activated this module first. So both errors are reported.
+fn final_error(error: CliError, unknown_outcome: Option<CliError>) -> CliError {
+    match unknown_outcome {
+        Some(unknown) if error.slug() == Slug::ModuleSuperseded => unknown.and(error),
+        _ => error,
+    }
+}
+
+/// Decides how to go on after an attempt at the address `admin` has failed.
 fn next_step(admin: &str, error: RequestError, unconfirmed: UnconfirmedPolicy) -> NextStep {
     match error {
-        RequestError::NotSent(why) => NextStep::Retry(unreachable(admin, &why)),
-        RequestError::NoAnswer(why) => after_unconfirmed(unreachable(admin, &why), unconfirmed),
+        RequestError::NotSent(why) => NextStep::Retry(leader_unreachable(admin, &why)),
+        RequestError::NoAnswer(why) => {
+            after_unconfirmed(leader_unreachable(admin, &why), unconfirmed)
+        }
         RequestError::Refused(_, error) => after_refusal(error, unconfirmed),
     }
 }
@@ -178,6 +187,7 @@ fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextSt
     }
 }
 
+/// Applies the policy to an attempt that the leader may have carried out.
 fn after_unconfirmed(error: CliError, unconfirmed: UnconfirmedPolicy) -> NextStep {
     let unknown =
         |hint| CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, error.message()).hint(hint);
@@ -188,7 +198,7 @@ fn after_unconfirmed(error: CliError, unconfirmed: UnconfirmedPolicy) -> NextSte
     }
 }
 
-fn unreachable(admin: &str, why: &str) -> CliError {
+fn leader_unreachable(admin: &str, why: &str) -> CliError {
     CliError::unreachable(format!("the leader does not answer at {admin}: {why}"))
 }
 

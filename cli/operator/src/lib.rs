@@ -1,7 +1,7 @@
 //! Operates running clusters, for the command line and the console.
 //!
-//! A [`Cluster`] has the endpoints, the identity, the tunnel and the time limit. Everything else starts
-//! from that value:
+//! A [`Cluster`] has the endpoints, the identity (keys and certificate), the tunnel (`--via`) and the time limit.
+//! Everything else starts from that value:
 //!
 //! ```ignore
 //! let limits = cluster.ask_any(async |node| node.limits().await).await?;

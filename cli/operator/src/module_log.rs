@@ -87,7 +87,8 @@ impl ClusterLog {
     pub async fn recent(&self, deadline: Instant) -> RecentLines {
         let requests = self.members.iter().map(async |member| {
             let node = self.cluster.node(&member.admin, deadline);
-            node.module_log(&self.filter, 0, Duration::ZERO).await
+            let after = 0;
+            node.module_log(&self.filter, after, Duration::ZERO).await
         });
         let answers = join_all(requests).await;
 
@@ -156,7 +157,7 @@ impl ClusterLog {
 pub struct NodeLog {
     cluster: Cluster,
     admin: String,
-    /// The number of the last line that was read.
+    /// The number of the last line that was read, or 0 at the start.
     after: u64,
 }
 
@@ -186,6 +187,7 @@ async fn long_poll(
     filter: &LogFilter,
     after: u64,
 ) -> Result<ModuleLines, RequestError> {
+    // The request must outlast the time for which the node waits.
     let node = cluster.node(admin, Instant::now() + 2 * LONG_POLL);
     node.module_log(filter, after, LONG_POLL).await
 }

@@ -1,4 +1,6 @@
 //! The clusters of one service, and the choice of the partition that a call belongs to.
+//!
+//! A *partition key* is a field of a command or query. The schema names it, and its hash chooses the partition.
 
 use std::collections::BTreeMap;
 
@@ -79,6 +81,7 @@ pub(crate) fn index_of(schema: &Schema, kind: CallKind, json: &str, count: usize
         }
         CliError::input(format!("cannot choose a partition: {why}")).hint(hint)
     })?;
+    // `partition_of` counts from 1.
     Ok(partition_of(&key, count as u32) as usize - 1)
 }
 
@@ -118,6 +121,7 @@ fn value_at<'a>(json: &'a str, path: &[String]) -> Option<&'a str> {
     Some(value)
 }
 
+/// Returns the digits of a JSON integer, or the content of a JSON string. Returns `None` for any other value.
 fn key_text(json: &str) -> Option<String> {
     let is_integer = json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     if is_integer { Some(json.to_owned()) } else { serde_json::from_str(json).ok() }
@@ -137,6 +141,7 @@ mod tests {
 
     #[test]
     fn key_is_found_by_the_schema() {
+        // `key` is the path to the partition key in the function's argument. An empty path means the whole argument.
         let function = |name: &str, key: serde_json::Value| {
             json!({
                 "type": "object", "properties": { name: true }, "required": [name], "x-key": key,
@@ -166,6 +171,7 @@ mod tests {
             let key = key_of(&schema, CallKind::Command, json);
             assert_eq!(key.as_deref().map_err(String::as_str), expected, "{json}");
         }
+        // Of 4 partitions, the third one has "alice".
         assert_eq!(index_of(&schema, CallKind::Query, "\"alice\"\n", 4), Ok(2));
     }
 }

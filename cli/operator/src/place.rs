@@ -1,4 +1,4 @@
-//! The place of a cluster: its service, and its number among the partitions.
+//! The place of a cluster: its service, and its number among the partitions, such as `bank 2 of 4`.
 //!
 //! The file of services *lists* a place, and the module's library *stores* one in the data. If the two differ, calls
 //! would reach the wrong partition, so they are refused.
@@ -19,7 +19,8 @@ use crate::{
 
 /// The reserved command that stores a place.
 const PLACE_COMMAND: &str = "quorate.place";
-/// The library keeps this collection until the data depends on the number of partitions.
+/// A collection that marks a cluster as unused. The module's library writes it in `init`. The library deletes it as
+/// soon as the data may depend on the number of partitions, for example at the first command.
 const UNUSED_MARKER: &str = "quorate.unused";
 
 impl Cluster {
@@ -38,7 +39,8 @@ impl Cluster {
         }
     }
 
-    /// Returns true if a cluster without a place can still become one of several partitions.
+    /// Returns true if a cluster without a place can still become one of several partitions. That is so if it has
+    /// the [`UNUSED_MARKER`], or no collections at all.
     pub(crate) async fn is_unused(&self) -> Result<bool> {
         let marker = EntrySelection { collection: UNUSED_MARKER.to_owned(), ..Default::default() };
         let get_marker = async |node: AdminClient| node.entries(&marker).await;
@@ -51,17 +53,19 @@ impl Cluster {
         if has_marker {
             return Ok(true);
         }
-        let get_collections = async |node: AdminClient| node.collections(false).await;
+        let stale = false;
+        let get_collections = async |node: AdminClient| node.collections(stale).await;
         let found = self.ask_leader(UnconfirmedPolicy::Retry, get_collections).await?;
         Ok(found.data.collections.is_empty())
     }
 
-    /// Stores a place. The active module must have a key, a message or an outbox. Repeating this changes
-    /// nothing. It needs no session, which the module might refuse.
+    /// Stores a place. The active module must have a partition key, or send or receive messages. Repeating this
+    /// changes nothing. It needs no session, which the module might refuse.
     pub(crate) async fn store_place(&self, place: &Place) -> Result<()> {
         let Place { service, partition, count } = place;
         let json = json!({ PLACE_COMMAND: { "service": service, "partition": partition, "count": count } });
-        // The cluster would answer an old idempotency key from its memory, also after a reinstallation.
+        // Each call needs a new idempotency key. The cluster would answer an old one from its memory, even after a
+        // reinstallation has deleted the place.
         let unique = digest(&format!("{place} {:?}", SystemTime::now()));
         let command = KeyedCommand {
             idempotency_key: unique,
@@ -79,13 +83,14 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Checks the whole place, for calls without a session.
+    /// Checks the service, the partition number and the count, for calls without a session.
     pub(crate) async fn check_place(&self, deadline: Instant) -> Result<()> {
         let cluster = &self.cluster;
         let Some(expected) = cluster.expected_place() else { return Ok(()) };
         let check_at = async |endpoints| {
             let stored = match cluster.describe(endpoints, deadline).await {
                 Ok(described) => described.description.place,
+                // An old node cannot name its place. With only one partition, the check is not needed.
                 Err(error) if error.slug() == Slug::NodeTooOld && expected.count == 1 => {
                     return Ok(());
                 }
@@ -95,7 +100,7 @@ impl Discovery {
             cluster.check_service_name(stored.as_ref())
         };
         match check_at(self.all_endpoints()).await {
-            // The node may lag behind the leader.
+            // The node that answered may not have applied the place yet. Ask again, and begin with the leader.
             Err(error) if error.slug() == Slug::WrongPlace => {
                 check_at(cluster.discover(deadline).await?.session_endpoints()).await
             }
@@ -103,7 +108,7 @@ impl Discovery {
         }
     }
 
-    /// Checks only the name of the service, before a session is opened.
+    /// Checks only the name of the service. The leader checks the numbers when the session is opened.
     pub(crate) async fn check_service(&self, deadline: Instant) -> Result<()> {
         if self.cluster.place().is_none() {
             return Ok(());
@@ -116,7 +121,7 @@ impl Discovery {
     }
 }
 
-/// Returns the stored place and the stuck pairs. Works with any module, and with none.
+/// Returns the stored place, and the messages to other partitions that are stuck. Works with any module, and with none.
 pub(crate) async fn service_info(mut leader: LeaderClient) -> Result<ServiceInfo> {
     match leader.request(UnconfirmedPolicy::Retry, async |node| node.service().await).await {
         // Such a release has no services.

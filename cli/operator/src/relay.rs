@@ -30,10 +30,11 @@ use self::links::Links;
 use self::watcher::OutboxWatcher;
 use crate::{Cluster, Result};
 
-/// Time between two comparisons of senders and receivers.
+/// Time between two runs of the *comparison* ([`Relay::compare_regularly`]).
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The outbox of each cluster, as of the last query. `None` if that query has failed.
+/// The outbox of each cluster, as of the last query. `None` if that query has failed. A [`Place`] names a cluster by
+/// its service and partition.
 pub type Outboxes = BTreeMap<Place, Option<OutboxStatus>>;
 
 #[derive(Debug)]
@@ -75,7 +76,8 @@ impl Relay {
         self.links.close().await;
     }
 
-    /// Compares what senders and receivers have recorded. This finds a restored cluster even while no message waits.
+    /// Compares each sender's outbox with its receivers' records of delivered messages. They can disagree after one of
+    /// the two clusters was restored from a backup. Such a pair gets a round, even if no message waits.
     async fn compare_regularly(&self) {
         loop {
             sleep(COMPARISON_INTERVAL).await;

@@ -32,7 +32,8 @@ pub struct Session {
 }
 
 impl Cluster {
-    /// Finds the members, and makes the checks that the leader would make for a session.
+    /// Finds the members, and checks that the cluster is the expected partition. For other calls, the leader checks
+    /// this when the session is opened, but a stale query has no session.
     pub async fn discover_for_stale_query(&self, deadline: Instant) -> Result<Discovery> {
         self.check_client_access()?;
         let discovery = self.discover_members(deadline).await?;
@@ -127,6 +128,7 @@ impl Discovery {
         self.cluster.check_client_access()?;
         // The leader checks the number of the partition, but not the name of the service.
         Box::pin(self.check_service(deadline)).await?;
+        // `place` is the partition that the client expects. A node of a different partition refuses the session.
         let connect = async |place: Option<ExpectedPlace>| {
             let mut builder = self
                 .cluster
@@ -143,6 +145,7 @@ impl Discovery {
         let place = self.cluster.expected_place();
         let is_only_partition = place.is_some_and(|place| place.count == 1);
         let connected = match connect(place).await {
+            // An old node refuses any place. With only one partition, the check is not needed.
             Err(error) if is_only_partition && knows_no_partitions(&error) => connect(None).await,
             connected => connected,
         };
@@ -193,7 +196,7 @@ impl Session {
     }
 }
 
-/// Returns a time limit for one node, so that a silent node leaves time for the others.
+/// Returns a time limit for one node: about a quarter of the time left. A silent node thus leaves time for the others.
 pub(crate) fn attempt_timeout(deadline: Instant) -> Duration {
     (time_left(deadline) / 4).clamp(ATTEMPT_TIMEOUT_MIN, ATTEMPT_TIMEOUT_MAX)
 }

@@ -18,6 +18,7 @@ impl Cluster {
             let get_page =
                 async |node: AdminClient| node.sessions(count, all.next.as_deref()).await;
             let page = discovery.ask_any(deadline, get_page).await?;
+            // 0 means that this is the first page.
             if all.applied_index == 0 {
                 all.applied_index = page.applied_index;
             }

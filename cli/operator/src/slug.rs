@@ -1,4 +1,5 @@
-//! The names of errors, and their pages in docs/errors.
+//! The stable names of errors (*slugs*), such as `no-leader`, and their pages in docs/errors. `quorate explain` prints
+//! these pages.
 
 macro_rules! slugs {
     ($($name:ident = $text:literal,)*) => {
@@ -99,7 +100,8 @@ slugs! {
     WrongPlace = "wrong-place",
 }
 
-/// The rules of admission. A node refuses a module with the name of the rule that it breaks.
+/// The rules of admission, the check of a module before it can run. When a node refuses a module, the error code is
+/// the name of the broken rule.
 const ADMISSION_RULES: &[&str] = &[
     "module-abi",
     "module-component",

@@ -1,5 +1,5 @@
-//! Asks all endpoints and all members for their status. No single node is trusted: it may be cut off,
-//! have an old list of members, or belong to another cluster.
+//! A *survey* asks all endpoints and all members for their status. No single node is trusted: it may be cut off,
+//! have an old list of members, or belong to a different cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::discovery::EndpointAnswer;
 use crate::{Cluster, RequestError, Result};
 
-/// Time for a member that is found late, because another node was silent until the deadline.
+/// Each member gets at least this long to answer, even if a silent node has used up the time before it was found.
 const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -59,25 +59,27 @@ impl Cluster {
 }
 
 impl Survey {
-    /// Keeps the current members, and those other nodes that answer.
+    /// Keeps each node whose address is in the newest list of members. Keeps any other node only if it has answered.
     pub(crate) fn new(nodes: Vec<SurveyedNode>) -> Self {
         let current = current_members(&nodes);
         let mut kept = Vec::new();
         let mut unlisted = Vec::new();
         for mut node in nodes {
-            // The nodes of a seat share an address, so the one that has answered is preferred.
+            // A node and its replacement can be listed with the same address. Prefer the one that has answered.
             let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
+            let has_answered = |member: &&Member| Some(member.node.0) == answering_id;
             let at_address = current.iter().filter(|member| member.admin == node.member.admin);
-            match at_address.max_by_key(|member| Some(member.node.0) == answering_id) {
+            match at_address.max_by_key(has_answered) {
                 Some(member) => {
                     node.member = member.clone();
                     kept.push(node);
                 }
+                // No node has named any members, so none can be ruled out.
                 None if current.is_empty() => kept.push(node),
                 None => unlisted.push(node),
             }
         }
-        // A member may also answer at an old address.
+        // A member may also answer at an old address. It must not appear twice.
         let is_kept = |status: &Status| {
             statuses(&kept).any(|other| {
                 other.cluster_id == status.cluster_id && other.node_id == status.node_id
@@ -89,6 +91,7 @@ impl Survey {
         Self { nodes: kept, stray_endpoints: Vec::new() }
     }
 
+    /// Returns a note for `stray_endpoints`, or `None` if the endpoint belongs to a member or knows a cluster.
     fn stray_note(&self, EndpointAnswer { endpoint, result }: &EndpointAnswer) -> Option<String> {
         if self.nodes.iter().any(|node| node.member.client == *endpoint) {
             return None;
@@ -113,7 +116,8 @@ impl Survey {
         Some(format!("these nodes belong to different clusters: {groups}"))
     }
 
-    /// Lists the nodes by the value of a hexadecimal field. Returns `None` if they all agree.
+    /// Lists the nodes by the value of a hexadecimal field, as in `1a2b3c4d on node 1 (…); 5e6f7a8b on node 2 (…)`.
+    /// Returns `None` if they all agree.
     pub(crate) fn groups(&self, field: fn(&Status) -> Option<&str>) -> Option<String> {
         let mut groups = BTreeMap::<&str, Vec<String>>::new();
         for SurveyedNode { member, status } in &self.nodes {
@@ -133,12 +137,13 @@ impl Survey {
     }
 }
 
-/// Returns the members in the newest list of each cluster: that of the node with the most committed entries, and
-/// among those, of the leader.
+/// Returns the members in the newest list of each cluster. The newest list is that of the node with the most committed
+/// entries. In a tie, the leader's list wins.
 fn current_members(nodes: &[SurveyedNode]) -> Vec<Member> {
     let mut lists: Vec<&Status> =
         statuses(nodes).filter(|status| !status.members.is_empty()).collect();
     lists.sort_by_key(|status| (status.committed_index, status.leader == Some(status.node_id)));
+    // The best list comes last, and so replaces the others of its cluster.
     let mut newest = BTreeMap::new();
     for status in lists {
         newest.insert(&status.cluster_id, status);

@@ -7,7 +7,8 @@ use std::ops::Range;
 use quorate_admin_api::rfc3339;
 use quorate_schema::Schema;
 
-/// The years 1973 to 2099 in seconds. As microseconds, these seconds and milliseconds are all before March 1970.
+/// The years 1973 to 2099, in seconds since 1970. A number is suspect if it falls into these years in a wrong unit.
+/// Read as microseconds, it would be before March 1970 or after the year 5000, which hardly anybody means.
 const USUAL_SECONDS: Range<u64> = 100_000_000..4_102_444_800;
 const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
 
@@ -24,7 +25,7 @@ const WRONG_UNITS: [TimeUnit; 3] = [
     TimeUnit { name: "nanoseconds", per_second: 1_000_000_000 },
 ];
 
-/// A number that would be a usual time in a unit other than microseconds.
+/// A number that would be a plausible time in a unit other than microseconds.
 #[derive(Debug)]
 pub struct SuspectTime {
     field_path: String,

@@ -1,6 +1,7 @@
 //! `--via`: reaches all members through the admin port of one node, which opens a tunnel for each connection.
 //!
-//! TLS and CURVE run inside the tunnel, so this process and the member check each other as usual.
+//! TLS and CURVE (the encryption of ZeroMQ) run inside the tunnel, so this process and the member check each other as
+//! usual.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,8 +24,10 @@ use tokio::time::timeout;
 use crate::compat::is_too_old;
 use crate::http::{Connector, RequestError};
 
+/// Maximum size of the body with which a node refuses a tunnel: 64 KiB.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 const OPEN_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time for the transport to connect to the local port of a tunnel.
 const ACCEPT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The port of a member to which a tunnel leads.
@@ -54,11 +57,12 @@ pub(crate) async fn open(
         Ok(Answer::Refused(error)) => error,
         Err(error) => connector.classify(&error),
     };
+    // A refused identity, or a node that is too old for tunnels, is reported as it is. Any other failure counts as not
+    // sent, because the member got nothing.
     let is_final = match &error {
         RequestError::Refused(status, body) => *status == StatusCode::FORBIDDEN || is_too_old(body),
         _ => false,
     };
-    // The member got nothing, so every other failure counts as not sent.
     Err(if is_final { error } else { not_sent(&error) })
 }
 
@@ -120,7 +124,8 @@ impl Transport for TunnelTransport {
     }
 }
 
-/// Opens a tunnel to `endpoint`, and gives it a local port for one connection. A transport takes only an address.
+/// Opens a tunnel to `endpoint`, and returns a local address that leads into it, for one connection. This detour is
+/// needed because a transport connects to an address, and cannot take an open stream.
 async fn local_port(connector: Connector, endpoint: String) -> io::Result<SocketAddr> {
     let runtime = tokio::runtime::Handle::current();
     // The compiler cannot prove that the future of a tunnel is `Send`, so it stays on one thread.
@@ -130,6 +135,7 @@ async fn local_port(connector: Connector, endpoint: String) -> io::Result<Socket
     opening.await?
 }
 
+/// Does the work of [`local_port`].
 async fn listen(connector: &Connector, endpoint: &str) -> io::Result<SocketAddr> {
     let via = connector.via.as_deref().expect("only a cluster with a tunnel uses this transport");
     let tunnel = open(connector, via, Port::Client, endpoint).await;
@@ -140,6 +146,7 @@ async fn listen(connector: &Connector, endpoint: &str) -> io::Result<SocketAddr>
     Ok(address)
 }
 
+/// Accepts one connection, and copies bytes between it and the tunnel until both have ended.
 async fn forward_once(listener: TcpListener, mut tunnel: Box<dyn ByteStream>) -> io::Result<()> {
     let (mut stream, _) = timeout(ACCEPT_TIME_MAX, listener.accept()).await??;
     drop(listener);

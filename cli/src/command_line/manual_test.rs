@@ -7,6 +7,7 @@ use clap::{Arg, Command, CommandFactory as _};
 
 use super::Cli;
 
+/// The command that writes the page again.
 const UPDATE: &str = "QUORATE_UPDATE_DOCS=1 cargo test --bin quorate manual";
 
 fn page() -> String {

@@ -1,8 +1,8 @@
 //! `quorate backup` and its subcommands.
 //!
 //! `run` copies a cluster to an *archive*, which is a directory or a bucket. All other commands read that archive, and
-//! most of them replay its log on this machine. The logic is in the crate `quorate_backup`, whose first page explains
-//! the words timeline, span and loss.
+//! most of them replay its log on this machine. The logic is in the crate `quorate_backup`, whose documentation
+//! explains the words timeline, span and loss.
 
 mod accept;
 mod compare;

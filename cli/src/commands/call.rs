@@ -55,6 +55,7 @@ struct CommandOutput<'a> {
     commit_index: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     response: Option<&'a RawValue>,
+    /// Replaces `response` if the response is not shown as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     response_hex: Option<String>,
 }

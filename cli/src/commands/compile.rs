@@ -1,5 +1,8 @@
 //! `quorate compile`: compiles a module for a node. A separate process protects the node from
 //! crashes of the compiler.
+//!
+//! The node starts this command, writes the WebAssembly to its standard input, and reads the native code from its
+//! standard output.
 
 use std::io::{self, Read as _, Write as _};
 
@@ -18,11 +21,12 @@ pub(crate) struct CompileArgs {
 pub(crate) fn run(args: &CompileArgs) -> Result {
     let failed = |action: &str, error: io::Error| CliError::host(format!("{action}: {error}"));
     end_with_parent().map_err(|error| failed("watch for the node's end", error))?;
-    // If memory runs out, the kernel should kill this process and not the node. The node also limits
-    // this process, so a system that refuses the setting can still compile.
+    // If memory runs out, the kernel should kill this process and not the node. 1000 is the highest score. A failure
+    // is ignored, because the node also limits this process.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let mut code = Vec::new();
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
+    // Modules in TypeScript contain the interpreter QuickJS, whose compiled code is worth keeping.
     let is_reusable = args.reuse && quickjs_version(&code).is_some();
     let compiled = match quorate_toolchain::cache_dir() {
         Ok(cache) if is_reusable => quorate_engine::compile_reusing(&code, &cache.join("code")),

@@ -27,7 +27,7 @@ Examples:
   source <(quorate completion bash)";
 
 const PROGRAM: &str = "quorate";
-/// Replaces the script of clap_complete for zsh. That one adds a space after `key=`, and does nothing at
+/// Replaces the script of clap_complete for zsh. That script adds a space after `key=`, and does nothing at
 /// its first use if zsh has loaded it from a directory.
 const ZSH_SCRIPT: &str = include_str!("completion.zsh");
 /// Environment variable that the script sets to the name of the shell.
@@ -49,6 +49,7 @@ pub(crate) fn run(args: &CompletionArgs) -> Result {
     let shells = Shells::builtins();
     let shell = shells.completer(&args.shell.to_string()).expect("clap_complete knows its shells");
     let mut script = Vec::new();
+    // `PROGRAM` has three roles: the name of the script, the command to complete, and the command that completes it.
     shell
         .write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)
         .expect("a vector takes all bytes");
@@ -83,12 +84,14 @@ fn words_of_module(current: &OsStr) -> Vec<CompletionCandidate> {
     let words = current.to_str().and_then(|current| ask_cluster(line, current));
     let mut words = words.unwrap_or_default();
     if words.is_empty() && current.is_empty() {
-        // The shell would begin an option otherwise.
+        // Without any candidate, the shell would offer the options.
         words.push(CompletionCandidate::new(""));
     }
     words
 }
 
+/// Parses the unfinished command `line`, gets the schema from the cluster that it names, and returns the candidates
+/// for the word `current`.
 fn ask_cluster(
     line: impl Iterator<Item = String>,
     current: &str,
@@ -110,7 +113,7 @@ fn ask_cluster(
     Some(candidates)
 }
 
-/// Undoes the work of bash, which splits words before and after `=` and `:`.
+/// Joins the words that bash has split before and after `=` and `:`. So `key`, `=`, `a` becomes `key=a` again.
 fn join_split_words(line: impl Iterator<Item = String>) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut follows_separator = false;

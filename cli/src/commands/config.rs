@@ -55,18 +55,19 @@ struct CheckOutput {
 }
 
 pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result {
+    let join_token = None;
     match command {
         ConfigCommand::Default => print(DEFAULT_TOML)?,
-        ConfigCommand::Check(source) => check(&read_config(source, None)?.config, options)?,
+        ConfigCommand::Check(source) => check(&read_config(source, join_token)?.config, options)?,
         ConfigCommand::Show { source, origin } => {
-            show(&read_config(source, None)?, *origin, options)?
+            show(&read_config(source, join_token)?, *origin, options)?
         }
     }
     Ok(Exit::OK)
 }
 
-/// Finds the mistakes that a start would find, and allowed origins that no browser can send. Warnings go to standard
-/// error, or into the JSON.
+/// Finds the mistakes that a start would find, and values in `http.origins` that no browser can send. Warnings go to
+/// standard error, or into the JSON.
 fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
     parse_log_filter(&config.log.filter)?;
     let origin_problems = impossible_origins(config);

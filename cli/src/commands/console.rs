@@ -26,7 +26,7 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
 
-/// `quorate dev` uses this port, too.
+/// `quorate dev` uses this port, too, so it may be taken. See [`listen`].
 const DEFAULT_PORT: u16 = 7451;
 
 #[derive(Debug, Args)]
@@ -63,6 +63,7 @@ fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
             place.service == service.name
                 && options.partition.is_none_or(|number| number == place.partition)
         };
+        // `false` sorts first.
         clusters.sort_by_key(|listed| !is_chosen(&listed.place));
     }
     Ok(clusters.into_iter().map(ClusterProxy::listed).collect())
@@ -78,6 +79,7 @@ async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
     };
     let listener = listen(address, DEFAULT_PORT).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
+    // The page sends this secret with each request, which keeps other users of this machine out.
     let secret = hex::encode(driver()?.random::<16>());
     print(&format!("console http://{address}/?key={secret}"))?;
     let mut signals = Signals::new()?;
@@ -116,6 +118,7 @@ mod tests {
         let taken = other.local_addr().expect("an address");
         let console = listen(taken, taken.port()).await.expect("another port");
         assert_ne!(console.local_addr().ok(), Some(taken));
+        // With a different default, `taken` counts as the user's own choice.
         let refused = listen(taken, 0).await.map(drop).map_err(|error| error.kind());
         assert_eq!(refused, Err(ErrorKind::AddrInUse));
     }

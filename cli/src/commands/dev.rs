@@ -5,7 +5,7 @@
 //!
 //! - `layout.rs` plans the name, the ports and the directory of each cluster.
 //! - `serve.rs` starts the nodes (`local_cluster.rs`), and runs all other tasks until a signal arrives.
-//! - `orders.rs` stops and starts nodes when the user types an order.
+//! - `orders.rs` stops and starts nodes when the user types an order, such as `stop 1`.
 //! - `watch.rs` builds and deploys a project whenever a file is saved.
 
 mod args;

@@ -35,6 +35,7 @@ pub(crate) struct DoctorArgs {
 pub(super) struct Check {
     name: &'static str,
     state: CheckState,
+    /// The result, such as a version or the reason of a failure.
     found: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<String>,

@@ -29,6 +29,7 @@ pub(crate) fn run(args: &ExplainArgs) -> Result {
     Ok(Exit::OK)
 }
 
+/// `name` is the slug of an error (`no-leader`), an old slug, or a rule that modules must follow (`module-import`).
 pub(crate) fn page(name: &str) -> Option<&'static str> {
     let slug = Slug::of(name).or_else(|| compat::renamed_slug(name));
     slug.and_then(page_of).or_else(|| page_of_rule(name))

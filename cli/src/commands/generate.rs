@@ -1,4 +1,7 @@
 //! `quorate generate`: writes a typed client in another language.
+//!
+//! The *precision* of a client is its choice of types. `Loose` uses plain numbers, and lists for tuples in Python.
+//! `Exact` has bigint for wide integers, and types for tuples and flattened fields. `Dates` adds dates for timestamps.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -64,7 +67,8 @@ impl GenerateArgs {
     }
 
     fn precision(&self) -> Precision {
-        // `quorate dev --watch` writes a new client with dates, so its author may never have typed `--dates`.
+        // A file with dates keeps them even without `--dates`. `quorate dev --watch` may have written that file, and
+        // its user would then not know the flag.
         let has_dates = self.existing_precision() == Some(Precision::Dates);
         if self.dates || self.language == LanguageName::React || has_dates {
             Precision::Dates
@@ -123,13 +127,14 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
         return Ok(Exit::OK);
     };
     let file = out.display().to_string();
-    if !args.check {
-        fs::write(out, &client)
-            .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
-    } else if !is_up_to_date(out, &client) {
+    if args.check && !is_up_to_date(out, &client) {
         let text = format!("{file} is not the client of {} {}", schema.name, schema.version);
         return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
             .hint("run the command again without --check"));
+    }
+    if !args.check {
+        fs::write(out, &client)
+            .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
     }
     let output = GeneratedOutput {
         file,

@@ -2,6 +2,10 @@
 //!
 //! These commands only change the directory of a cluster (`keys/cluster_folder.rs`), and contact no node. The user
 //! then copies the files to the hosts. docs/run/security.md explains them.
+//!
+//! An *identity* is a directory with the keys of one node, operator or client. A *seat* is a numbered position in a
+//! cluster: a node that has lost its data gets a new id, but keeps its seat and the identity of that seat. The file
+//! `clients` lists the public keys that a node admits.
 
 mod new;
 
@@ -129,22 +133,22 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
 pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result {
     match command {
         IdentityCommand::New(args) => new::run(args, options),
-        IdentityCommand::Seat(args) => seat(args, options),
-        IdentityCommand::Client(args) => client(args, options),
-        IdentityCommand::Operator(args) => operator(args, options),
+        IdentityCommand::Seat(args) => add_seat(args, options),
+        IdentityCommand::Client(args) => add_client(args, options),
+        IdentityCommand::Operator(args) => add_operator(args, options),
         IdentityCommand::Remove(args) => remove(args, options),
         IdentityCommand::Renew(args) => renew(args, options),
     }
 }
 
-fn seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
+fn add_seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
     let hosts: Vec<String> = args.hosts.iter().map(Host::to_string).collect();
     let identity = ClusterFolder::open(&args.directory)?.add_seat(args.seat, &hosts, None)?;
     let text = |_: &_| format!("{} has the identity of seat {}", identity.display(), args.seat);
     print_result(&json!({ "identity": identity }), text, options)
 }
 
-fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
+fn add_client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
     let IdentityNameArgs { directory, name } = &args.client;
     let keys = ClusterFolder::open(directory)?.add_client(name, args.query_only)?;
     let text = |_: &_| {
@@ -159,12 +163,14 @@ fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
     print_result(&keys, text, options)
 }
 
-fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
+fn add_operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
     let IdentityNameArgs { directory, name } = &args.operator;
-    let role = match args {
-        OperatorIdentityArgs { backup: true, .. } => OperatorRole::Backup,
-        OperatorIdentityArgs { viewer: true, .. } => OperatorRole::Viewer,
-        _ => OperatorRole::Admin,
+    let role = if args.backup {
+        OperatorRole::Backup
+    } else if args.viewer {
+        OperatorRole::Viewer
+    } else {
+        OperatorRole::Admin
     };
     ClusterFolder::open(directory)?.add_operator(name, role)?;
     let identity = directory.join(name);
@@ -176,11 +182,12 @@ fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
 }
 
 fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
-    let cluster = ClusterFolder::open(&args.directory)?;
+    let cluster_folder = ClusterFolder::open(&args.directory)?;
     let name = &args.name;
-    let is_last_administrator = cluster.administrators()? == [name.as_str()];
-    cluster.remove_client(name)?;
-    // Only warn: a question would stop scripts, and the nodes change only when the file is copied to them.
+    let is_last_administrator = cluster_folder.administrators()? == [name.as_str()];
+    cluster_folder.remove_client(name)?;
+    // A warning is enough, because nothing changes on the nodes until the user copies the file. A prompt would stop
+    // scripts.
     if is_last_administrator {
         let directory = args.directory.display();
         eprintln!(
@@ -206,7 +213,8 @@ fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
     print_result(&json!({ "renewed": renewed }), text, options)
 }
 
-/// Returns how to publish a change if the cluster runs on Kubernetes, and `None` otherwise.
+/// Tells the user how to bring changed files to the pods. Returns `None` unless the directory was generated with
+/// `--kubernetes`, which writes the file [`RELEASE`].
 fn kubernetes_advice(directory: &Path) -> Option<String> {
     if !directory.join(RELEASE).exists() {
         return None;

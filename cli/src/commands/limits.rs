@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn limits_are_printed_with_their_bounds() {
-        let text = format_limits(&LimitsInfo::new(12, &Limits::default()));
+        let log_index = 12;
+        let text = format_limits(&LimitsInfo::new(log_index, &Limits::default()));
         insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });
     }
 

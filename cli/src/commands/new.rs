@@ -31,7 +31,7 @@ Examples:
 const README: &str = include_str!("../../templates/README.md");
 const GITIGNORE: &str = include_str!("../../templates/gitignore");
 
-/// Longest name of a module.
+/// Maximum length of the name of a module.
 const NAME_BYTES_MAX: usize = 64;
 /// Keywords and crates of Rust, and directory names of cargo. No crate can have these names.
 const RESERVED_NAMES: &str = "abstract alloc as async await become box break build const \
@@ -84,7 +84,8 @@ struct Template {
     files: &'static [File],
 }
 
-// The build script creates the constants `SDK`, `TEMPLATES`, `LOCK` and `TYPESCRIPT`.
+// The build script creates four constants: `TEMPLATES` has the templates in Rust, `SDK` the files of their library, and
+// `LOCK` their `Cargo.lock`. `TYPESCRIPT` has the files for projects in TypeScript.
 include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
 pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
@@ -92,13 +93,7 @@ pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
     let crate_template = crate_template(args);
     let dir = &args.dir;
     let name = module_name(args, crate_template)?;
-    fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
-    let mut entries = fs::read_dir(dir).map_err(|error| file_error("read", dir, &error))?;
-    if entries.next().is_some() {
-        let text = format!("{} is not empty", dir.display());
-        return Err(CliError::new(Exit::REFUSED, Slug::DirectoryNotEmpty, text)
-            .hint("nothing was written; name another directory"));
-    }
+    ensure_empty_directory(dir)?;
     let files = match crate_template {
         Some(template) => crate_files(template, &name),
         None => typescript::files(&args.template, &name),
@@ -107,8 +102,20 @@ pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
         write(dir, path, text)?;
     }
     let output = serde_json::json!({ "path": dir, "name": name, "template": args.template });
-    let has_page = files.contains_key("web/package.json");
-    print_result(&output, |_| next_steps(args, &name, has_page), options)
+    let has_web_page = files.contains_key("web/package.json");
+    print_result(&output, |_| next_steps(args, &name, has_web_page), options)
+}
+
+/// Creates the directory if it is missing. Fails if it is not empty.
+fn ensure_empty_directory(dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
+    let mut entries = fs::read_dir(dir).map_err(|error| file_error("read", dir, &error))?;
+    if entries.next().is_some() {
+        let text = format!("{} is not empty", dir.display());
+        return Err(CliError::new(Exit::REFUSED, Slug::DirectoryNotEmpty, text)
+            .hint("nothing was written; name another directory"));
+    }
+    Ok(())
 }
 
 /// Returns the text of each file of a project's library, by its path in `sdk/`.
@@ -178,13 +185,9 @@ fn directory_name(dir: &Path) -> Option<String> {
     Some(absolute.file_name()?.to_string_lossy().into_owned())
 }
 
-/// Fails with the reason. A crate has more rules than a project in TypeScript, which has no `crate_template`.
+/// Fails with the reason why a module cannot have this name. `crate_template` is `None` for a project in TypeScript.
 fn check_name(name: &str, crate_template: Option<&Template>) -> Result<(), &'static str> {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-    let is_dependency = |name: &str| {
-        let mut dependencies = crate_template.iter().flat_map(|template| template.dependencies);
-        dependencies.any(|dependency| dependency.replace('_', "-") == name)
-    };
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         Err("it must have 1 to 64 characters")
     } else if !name.bytes().all(is_allowed) {
@@ -193,13 +196,23 @@ fn check_name(name: &str, crate_template: Option<&Template>) -> Result<(), &'sta
         Err("it must begin with a letter")
     } else if name.ends_with('-') || name.contains("--") {
         Err("each hyphen must be between letters or digits")
-    } else if crate_template.is_none() {
+    } else if let Some(template) = crate_template {
+        check_crate_name(name, template)
+    } else {
         Ok(())
-    } else if RESERVED_NAMES.split(' ').any(|reserved| reserved == name) {
+    }
+}
+
+/// Checks the additional rules for the name of a Rust crate.
+fn check_crate_name(name: &str, template: &Template) -> Result<(), &'static str> {
+    // The example client, in `client/`, depends on tokio.
+    let is_dependency = name == "tokio"
+        || template.dependencies.iter().any(|dependency| dependency.replace('_', "-") == name);
+    if RESERVED_NAMES.split(' ').any(|reserved| reserved == name) {
         Err("Rust or cargo reserves this name")
     } else if name == "quorate" || name.starts_with("quorate-") {
         Err("the crates of Quorate have such names")
-    } else if name == "tokio" || is_dependency(name) {
+    } else if is_dependency {
         Err("it depends on a crate with this name")
     } else {
         Ok(())
@@ -247,14 +260,14 @@ pub(super) fn file_error(action: &str, path: &Path, error: &std::io::Error) -> C
     CliError::host(format!("cannot {action} {}: {error}", path.display()))
 }
 
-fn next_steps(args: &NewArgs, name: &str, has_page: bool) -> String {
+fn next_steps(args: &NewArgs, name: &str, has_web_page: bool) -> String {
     let dir = args.dir.display();
     let template = &args.template;
     let test = match args.language {
         Language::Rust => "cargo test",
         Language::Ts => "npm install\n  npm test",
     };
-    let page = if has_page {
+    let page = if has_web_page {
         "\n  cd web && npm install && npm run dev   # in a second shell"
     } else {
         ""
@@ -309,7 +322,7 @@ mod tests {
         }
     }
 
-    /// In this repository, such a path could exist by accident.
+    /// In this repository, a path out of the crate could exist by accident. In a new project, it does not.
     #[test]
     fn templates_use_no_files_outside_of_the_crate() {
         for template in TEMPLATES {

@@ -1,4 +1,4 @@
-//! `quorate probe`: gets `/readyz`, in a container that has no other program for it.
+//! `quorate probe`: gets `/readyz` of a node. This is for containers that have no HTTP client, such as curl.
 
 use clap::Args;
 use hyper::StatusCode;
@@ -29,6 +29,7 @@ pub(crate) async fn run(args: &ProbeArgs, options: &GlobalArgs) -> Result {
         Ok(Ok((StatusCode::OK, _))) => return Ok(Exit::OK),
         Ok(Ok((StatusCode::SERVICE_UNAVAILABLE, body))) => {
             let body = String::from_utf8_lossy(&body);
+            // The body has a line for each check. Those of failed checks begin with `[-]`.
             let failed: Vec<_> = body.lines().filter_map(|line| line.strip_prefix("[-]")).collect();
             let text = format!("the node cannot serve: {}", failed.join("; "));
             return Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text));

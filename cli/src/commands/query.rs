@@ -42,6 +42,7 @@ struct QueryOutput<'a> {
     applied_index: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     response: Option<&'a RawValue>,
+    /// Replaces `response` if the answer is not shown as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     response_hex: Option<String>,
 }
@@ -96,11 +97,9 @@ async fn ask_all(
     let replies = results.into_iter().collect::<Result<Vec<Reply>>>()?;
 
     let outputs: Vec<_> = replies.iter().map(QueryOutput::new).collect();
-    print_partitions(
-        &outputs,
-        |partition, _| replies[partition as usize - 1].payload.text(),
-        options,
-    )
+    // Partitions are numbered from 1.
+    let text_of = |partition: u32| replies[partition as usize - 1].payload.text();
+    print_partitions(&outputs, |partition, _| text_of(partition), options)
 }
 
 async fn ask(

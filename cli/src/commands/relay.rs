@@ -60,6 +60,7 @@ async fn serve_metrics(
         async { ([(CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], text) }
     };
     let router = Router::new().route("/metrics", get(scrape)).route("/livez", get(async || "ok\n"));
+    // This server has no host name of its own, and no TLS.
     serve(address, "", router, None, driver()?).await.map_err(|error| {
         let text = format!("cannot listen on {address} (--listen): {error}");
         CliError::new(Exit::REFUSED, Slug::CannotListen, text)

@@ -40,7 +40,7 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
         loop {
             match serve(config.clone(), &mut signals).await? {
                 End::Stopped => return Ok(Exit::OK),
-                End::Admitted => {}
+                End::Admitted => {} // The loop starts the node again.
             }
         }
     })
@@ -50,7 +50,8 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
 #[derive(PartialEq, Eq)]
 enum End {
     Stopped,
-    /// The cluster has admitted the node to its seat (docs/run/seats.md). The node must start again, with its new id.
+    /// The cluster has given the node an id, and the node must start again to use it. This happens if the configuration
+    /// names a *seat*, a numbered position in the cluster, instead of an id (docs/run/seats.md).
     Admitted,
 }
 

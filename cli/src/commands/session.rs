@@ -1,4 +1,8 @@
 //! `quorate session`: lists, shows, opens and closes sessions.
+//!
+//! Every node knows the replicated part of a session. Only the leader also knows the part `live`: the connection, and
+//! the time until the session expires. *Capabilities* are names and values that a client gives its session, such as
+//! `role=script`. *Requests* are messages from the module to the client.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +22,9 @@ use crate::options::{Format, GlobalArgs, parse_timeout};
 use crate::terminal::confirm::confirm;
 use crate::terminal::output::{format_fields, format_table, print_result};
 
-/// Characters that the list shows of a session's capabilities.
+/// Maximum number of characters that the list shows of a session's capabilities.
 const CAPABILITIES_WIDTH: usize = 40;
+const ELLIPSIS: &str = "...";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
@@ -147,6 +152,7 @@ async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
     let discovery = cluster.discover(deadline).await?;
     let session = discovery.open_session(deadline, configure).await?;
     let (id, secret) = session.client.session().expect("a connected client has a session");
+    // The session stays open without a connection, so that later commands can continue it.
     session.disconnect().await;
     let credentials = SessionCredentials::new(id, secret);
     let output = NewSessionOutput { id: credentials.id(), secret: credentials.secret() };
@@ -182,22 +188,27 @@ fn sessions_table(sessions: &[SessionInfo]) -> String {
 fn sessions_row(session: &SessionInfo) -> Vec<String> {
     let unknown = || "-".to_owned();
     let live = session.live.as_ref();
-    let mut capabilities = format_capabilities(session);
-    if capabilities.chars().count() > CAPABILITIES_WIDTH {
-        capabilities = capabilities.chars().take(CAPABILITIES_WIDTH - 3).collect();
-        capabilities += "...";
-    }
     vec![
         session.id.clone(),
         session.protocol_version.to_string(),
+        // Commands are numbered from 1 without gaps, so the last id is also their count.
         session.last_executed.to_string(),
         session.pending_requests.to_string(),
         format_time(session.timeout_ms.into()),
         live.map_or_else(unknown, |live| format_time(live.expires_in_ms)),
         format_connection(session),
         live.and_then(|live| live.remote.clone()).unwrap_or_else(unknown),
-        capabilities,
+        shorten(format_capabilities(session), CAPABILITIES_WIDTH),
     ]
+}
+
+/// Cuts `text` to at most `width` characters, including the ellipsis that marks the cut.
+fn shorten(text: String, width: usize) -> String {
+    if text.chars().count() <= width {
+        return text;
+    }
+    let start: String = text.chars().take(width - ELLIPSIS.len()).collect();
+    start + ELLIPSIS
 }
 
 fn session_details(session: &SessionInfo) -> String {
@@ -234,7 +245,7 @@ fn session_details(session: &SessionInfo) -> String {
     format_fields(&fields)
 }
 
-/// Returns `none` if the client is not connected, and `-` if only the leader knows.
+/// Returns the id of the connection: `none` if the client is not connected, and `-` if a follower has answered.
 fn format_connection(session: &SessionInfo) -> String {
     match &session.live {
         None => "-".to_owned(),
@@ -244,8 +255,8 @@ fn format_connection(session: &SessionInfo) -> String {
 
 /// Rounds down to seconds, or to tenths below 10 s.
 fn format_time(milliseconds: u64) -> String {
-    let precision = if milliseconds < 10_000 { 100 } else { 1000 };
-    let rounded = milliseconds / precision * precision;
+    let precision_ms = if milliseconds < 10_000 { 100 } else { 1000 };
+    let rounded = milliseconds - milliseconds % precision_ms;
     format_duration(Duration::from_millis(rounded)).to_string()
 }
 
@@ -293,6 +304,7 @@ mod tests {
         let mut other = session();
         other.live = None;
         other.protocol_version = 1;
+        // The value is too long, and has an escape sequence that would clear the terminal.
         other.capabilities = [("k".to_owned(), "\u{1b}[2J".repeat(30))].into();
         let text = sessions_table(&[session(), other]);
         insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });

@@ -1,7 +1,8 @@
 //! `quorate stream`: prints the requests that the module sends to a session.
 //!
-//! A module usually sends requests only after a command has asked for them, such as `watch key=a`. So the stream either
-//! begins with such a command, or resumes a session in which another client has sent it.
+//! A *request* is a message from the module to a client, which the cluster repeats until it is acknowledged. A module
+//! usually sends requests only after a command has asked for them, such as `watch key=a`. So the stream either begins
+//! with such a command, or resumes a session in which another client has sent it.
 
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
@@ -36,7 +37,7 @@ struct RequestOutput<'a> {
     request: &'a RawValue,
 }
 
-/// The output of a stream. The deprecated `quorate watch` has its own.
+/// Decides how a stream is printed. The deprecated `quorate watch` also calls [`stream`], with a different printer.
 pub(crate) struct RequestPrinter<'a> {
     /// Tells the user that the stream has begun.
     pub(crate) waiting_message: &'a str,
@@ -60,11 +61,12 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
         let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
         return cluster.naming_errors(streaming).await;
     }
+    // With neither a command nor a session, there is nothing to stream. List the commands instead.
     let Some(session_text) = session_option else {
         let schema = options.partitions()?.schema(deadline).await?;
         return by_name::list(&schema, CallKind::Command, options);
     };
-    // Without a command, there is no key that could choose a partition.
+    // Without a command, there is no partition key that could choose a partition.
     let cluster = options.cluster()?;
     // An empty option or variable names no session.
     if session_text.trim().is_empty() {
@@ -95,7 +97,8 @@ pub(crate) async fn stream(
     let session = discovery.session(credentials, deadline).await?;
     let result = tokio::select! {
         failure = print_requests(cluster, &session, command_bytes, printer, deadline) => {
-            failure.map(|never| match never {})
+            let Err(error) = failure;
+            Err(error)
         }
         exit = signals.next() => Ok(exit),
     };

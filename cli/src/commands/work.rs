@@ -1,11 +1,15 @@
 //! `quorate work`: a worker that runs a program, or sends a webhook, for each job of a module.
 //!
-//! With NAME, the worker takes typed jobs, whose reports the module's library handles. With
-//! `--capability`, it takes the jobs of a module that has the codec JSON and its own commands `done`,
-//! `failed` and `renew`, such as work-queue.
+//! A worker opens a session with *capabilities*: names and values, by which the module chooses a worker for each job.
+//! The worker then *reports* that the job is done, has failed, or needs more time. There are two kinds of jobs:
+//!
+//! - `quorate work mails` takes the *typed jobs* with this name. The module's library handles their reports.
+//! - `quorate work --capability resize=v1` takes the jobs of a module such as work-queue. That module must have JSON
+//!   payloads, and its own commands `done`, `failed` and `renew` for the reports.
 //!
 //! This file has the flags, and starts one loop of [`quorate_client::worker_loop`] for each partition
-//! of the service. A job then goes from [`adapter`] to [`runner`], and its result to [`reporters`].
+//! of the service. The loop passes each job to [`adapter`]. Then [`runner`] runs it, and [`reporters`] sends its
+//! result.
 
 mod adapter;
 mod cluster;
@@ -111,6 +115,7 @@ fn parse_capability(text: &str) -> Result<Capability, String> {
     if !(1..=128).contains(&name.len()) || !(1..=64).contains(&version.len()) {
         return Err("a name must have 1 to 128 bytes, and a version 1 to 64".to_owned());
     }
+    // `configure_session` sets these two capabilities itself.
     if name == WORK_ON {
         return Err(format!("{WORK_ON} is reserved; use `quorate work {version}` instead"));
     }
@@ -138,6 +143,7 @@ impl WorkArgs {
             builder = builder.capability(name, version);
         }
         if let Some(name) = &self.name {
+            // Ask for the typed jobs with this name, and promise to confirm each job before it begins.
             builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
         }
         builder
@@ -148,9 +154,10 @@ impl WorkArgs {
 
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     let clusters = ServedCluster::all(options)?;
-    check_capabilities(args)?;
+    refuse_duplicate_capabilities(args)?;
     let action = args.action()?;
-    // The loop of each cluster has its own listener, and each listener receives every signal.
+    // The loop of each cluster needs its own listener for signals. Every listener receives every signal, so the first
+    // one also serves until the loops start.
     let mut listeners = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
     let sessions = tokio::select! {
         sessions = open_first_sessions(args, &clusters) => sessions?,
@@ -167,7 +174,7 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     Ok(exits[0])
 }
 
-fn check_capabilities(args: &WorkArgs) -> Result<()> {
+fn refuse_duplicate_capabilities(args: &WorkArgs) -> Result<()> {
     let mut names = BTreeSet::new();
     for Capability { name, .. } in &args.capabilities {
         if !names.insert(name) {
@@ -178,10 +185,10 @@ fn check_capabilities(args: &WorkArgs) -> Result<()> {
     Ok(())
 }
 
-/// Opens a session with each cluster. Returns `None` for a partition that is unreachable, so that the
-/// others are served meanwhile.
+/// Opens a session with each cluster. An unreachable partition gets `None`: its loop connects later, and the other
+/// partitions are served meanwhile.
 ///
-/// Fails if no cluster is reachable, or if any cluster has a different error.
+/// Fails if no cluster is reachable, or if any cluster fails for a different reason. It then closes all sessions.
 async fn open_first_sessions(
     args: &WorkArgs,
     clusters: &[ServedCluster],
@@ -192,16 +199,15 @@ async fn open_first_sessions(
     let is_any_open = results.iter().any(|result| result.is_ok());
 
     let mut sessions = Vec::new();
-    let mut first_error = None;
+    let mut errors = Vec::new();
     for result in results {
         match result {
             Ok(session) => sessions.push(Some(session)),
             Err(error) if is_any_open && error.exit() == Exit::UNREACHABLE => sessions.push(None),
-            Err(error) if first_error.is_none() => first_error = Some(error),
-            Err(_) => {}
+            Err(error) => errors.push(error),
         }
     }
-    if let Some(error) = first_error {
+    if let Some(error) = errors.into_iter().next() {
         join_all(sessions.into_iter().flatten().map(Session::close)).await;
         return Err(error);
     }

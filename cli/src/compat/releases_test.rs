@@ -12,7 +12,7 @@ use super::*;
 use crate::command_line::{Cli, Command};
 use crate::commands::explain;
 
-/// Returns the content of a file in each release, the oldest first.
+/// Returns the content of a file in each release, the oldest first. The first two releases are named by their commits.
 macro_rules! golden {
     ($file:literal) => {
         [
@@ -91,7 +91,8 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
     let current = facts_of(Cli::command());
     let old_syntax = facts_of(OldCli::command());
     let releases = golden!("command-line.txt");
-    // Only the first release may rely on the second parser.
+    // `OldCli` is a second parser, for old syntax that `Cli` no longer accepts. It excuses only facts of the first
+    // release. All other facts must hold for `Cli` itself.
     let of_first_release = releases[0].lines().filter(|fact| !old_syntax.contains(*fact));
     let of_later_releases = releases[1..].iter().flat_map(|file| file.lines());
     let released = of_first_release.chain(of_later_releases);
@@ -99,7 +100,7 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
     assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
 }
 
-/// Finds a new required argument, or a narrower syntax of a value.
+/// Fails if a command has gained a required argument, or no longer accepts a form of a value.
 #[test]
 fn released_examples_are_accepted() {
     for line in golden!("examples.jsonl").iter().flat_map(|file| file.lines()) {
@@ -113,6 +114,7 @@ fn released_examples_are_accepted() {
 #[test]
 fn released_errors_keep_their_names_and_exit_codes() {
     for line in golden!("errors.txt").iter().flat_map(|file| file.lines()) {
+        // A line has the name of an error, and perhaps its exit code.
         let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));
         assert!(exit.is_empty() || page.contains(&format!("Exit code {exit}")), "{line}");

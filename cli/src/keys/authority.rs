@@ -12,10 +12,10 @@ use crate::error::CliError;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const AUTHORITY_VALID: Duration = DAY.saturating_mul(30 * 365);
-/// Long, because a forgotten renewal stops the cluster. To revoke an operator, the file `clients` is
-/// enough.
+/// The validity is long, because a forgotten renewal stops the cluster. An operator can be revoked earlier, in the
+/// file `clients`.
 const CERTIFICATE_VALID: Duration = DAY.saturating_mul(5 * 365);
-/// All authorities have the same name, so that their private key is enough to sign.
+/// All authorities have the same name. So signing needs only the private key, and not the authority's certificate.
 const AUTHORITY_NAME: &str = "Quorate cluster";
 
 /// Signs the certificates of nodes and operators.
@@ -34,7 +34,7 @@ impl Authority {
         Ok(authority_params()?.self_signed(self.issuer.key())?.pem())
     }
 
-    /// Signs a certificate for the owner of `key`. Both are in PEM.
+    /// Signs a certificate for the owner of `key`. Both are in PEM. The last of `names` is also the common name.
     pub(super) fn sign(&self, key: &str, names: &[String]) -> Result<String, Error> {
         let mut params = params(CERTIFICATE_VALID, names)?;
         params.use_authority_key_identifier_extension = true;
@@ -56,6 +56,7 @@ pub(super) fn certificate_error(error: Error) -> CliError {
 
 fn authority_params() -> Result<CertificateParams, Error> {
     let mut params = params(AUTHORITY_VALID, &[])?;
+    // A path length of 0: the authority cannot sign further authorities.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)
@@ -72,9 +73,10 @@ fn params(valid: Duration, names: &[String]) -> Result<CertificateParams, Error>
     let mut serial = [0; 16];
     OsRandomness.fill(&mut serial);
     params.serial_number = Some(SerialNumber::from_slice(&serial));
-    // The clock of another machine may be behind.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(DAY);
-    params.not_after = date_time_ymd(1970, 1, 1) + now + valid;
+    let epoch = date_time_ymd(1970, 1, 1);
+    // The validity begins a day ago, because the clock of another machine may be behind.
+    params.not_before = epoch + now.saturating_sub(DAY);
+    params.not_after = epoch + now + valid;
     Ok(params)
 }

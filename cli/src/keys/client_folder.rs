@@ -22,12 +22,12 @@ use crate::error::{CliError, Exit, Result, Slug};
 /// The file with the name and the rights for which the identity was generated.
 const PURPOSE: &str = "name";
 
-/// The directory may not exist yet.
+/// The directory of an identity, which may not exist yet.
 pub(crate) struct ClientFolder {
     path: PathBuf,
     /// The name of the client or operator.
     name: String,
-    /// The cluster's public CURVE key.
+    /// The cluster's public key for CURVE, the encryption of ZeroMQ.
     cluster_key: String,
     /// Signs the certificate of an operator. `None` for a client.
     authority: Option<ClusterFolder>,
@@ -126,6 +126,7 @@ impl ClientFolder {
             create_file(&directory.join(file), &format!("{line}\n"))?;
         }
         if let Some(authority) = &self.authority {
+            // A name such as `ann.admin` in a certificate grants the role after its last dot.
             let role = if rights == Rights::Operator { "admin" } else { rights.name() };
             // The certificate also names the CURVE key, so that revoking this key revokes the certificate too.
             let names =

@@ -5,8 +5,12 @@
 //! curve.key, cluster.pub  the CURVE key pair that all nodes share, for connections from clients
 //! clients                 the clients and operators that the nodes admit
 //! node-1/, seat-1/        the identity of a node: a certificate, and copies of the CURVE key and of `clients`
-//! NAME/                   the identity of a client: its own CURVE key. An operator also has a certificate
+//! NAME/                   the identity of a client: its own CURVE key, also as a token for HTTP, and `cluster.pub`.
+//!                         An operator also has a certificate
 //! ```
+//!
+//! CURVE is the encryption of ZeroMQ. An *operator* is a person or tool that uses the admin API. A *seat* is a numbered
+//! position in a cluster: a node that has lost its data gets a new id, but keeps its seat and that seat's certificate.
 //!
 //! The user copies each subdirectory to its host. For Kubernetes, the directory also has a Secret with the files of all
 //! seats, which every change rewrites.
@@ -49,13 +53,16 @@ pub(crate) struct ClientKeys {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OperatorRole {
+    /// May change the cluster.
     Admin,
+    /// May only look.
     Viewer,
+    /// The identity of `quorate backup`.
     Backup,
 }
 
 impl OperatorRole {
-    /// Returns the ending of the name in the operator's certificate, as in `alice.admin`.
+    /// Returns the suffix of the name in the operator's certificate, as in `alice.admin`.
     fn suffix(self) -> &'static str {
         match self {
             Self::Admin => "admin",
@@ -127,12 +134,13 @@ impl ClusterFolder {
 
 // Nodes and seats.
 impl ClusterFolder {
-    /// Creates the directory of a node, with its identity and perhaps its configuration. Returns its path.
+    /// Creates the directory of a node, with its identity and, if given, its configuration file. Returns its path.
     pub(crate) fn add_node(&self, id: u64, host: &str, config: Option<&str>) -> Result<PathBuf> {
-        self.add_host(&node_name(id), &node_names(id, host), config)
+        self.create_node_directory(&node_name(id), &node_names(id, host), config)
     }
 
-    /// Like [`ClusterFolder::add_node`], for all nodes of a seat. The certificate also names `hosts`.
+    /// Like [`ClusterFolder::add_node`], for a seat. The certificate is valid for every node that takes the seat. It
+    /// also names `hosts`, and on Kubernetes the names of the seat's pod.
     pub(crate) fn add_seat(
         &self,
         seat: u64,
@@ -143,12 +151,14 @@ impl ClusterFolder {
         if let Some(release) = self.release()? {
             hosts.extend(release.hosts(seat));
         }
-        let directory = self.add_host(&seat_name(seat), &seat_names(seat, &hosts), config)?;
-        self.write_secret()?;
+        let directory =
+            self.create_node_directory(&seat_name(seat), &seat_names(seat, &hosts), config)?;
+        self.update_kubernetes_secret()?;
         Ok(directory)
     }
 
-    fn add_host(
+    /// Creates the directory of a node or seat, with a certificate for `certified_names`.
+    fn create_node_directory(
         &self,
         directory_name: &str,
         certified_names: &[String],
@@ -193,7 +203,8 @@ impl ClusterFolder {
         self.edit_clients_files(|text| clients_file::without_client(text, name))
     }
 
-    /// Returns the listed operators who may change the cluster, as far as their directories are here.
+    /// Returns the names in the file `clients` that have the role [`OperatorRole::Admin`]. Only a certificate tells the
+    /// role, so a name whose directory was moved away is left out.
     pub(crate) fn administrators(&self) -> Result<Vec<String>> {
         let clients = self.read(CLIENTS)?;
         let mut administrators = Vec::new();
@@ -207,13 +218,13 @@ impl ClusterFolder {
         Ok(administrators)
     }
 
-    /// Checks that the name is free. Also checks that all needed files can be read, so that a failure leaves no
-    /// incomplete directory.
+    /// Checks that a client with this name can be added.
     fn check_new_client(&self, name: &str) -> Result<()> {
         if self.has_client(name)? {
             let file = self.path.join(CLIENTS);
             return Err(exists_already(&format!("{name} in {}", file.display())));
         }
+        // `add_client_key` needs these files. Try them now, so that a failure leaves no incomplete directory.
         self.read(CLUSTER_KEY)?;
         self.clients_files()?;
         Ok(())
@@ -224,7 +235,8 @@ impl ClusterFolder {
         Ok(clients_file::names(&clients).any(|listed| listed == name))
     }
 
-    /// Writes the CURVE keys of a client into its directory, and allows it to connect.
+    /// Generates the CURVE key of a client. Writes it into the client's existing directory, together with its token and
+    /// the cluster's public key. Then lists the client in every file `clients`.
     fn add_client_key(&self, name: &str, rights: &str) -> Result<ClientKeys> {
         let key = SecretKey::generate();
         let directory = self.path.join(name);
@@ -242,14 +254,14 @@ impl ClusterFolder {
         })
     }
 
-    /// Applies `edit` to the text of every file `clients`.
+    /// Applies `edit` to the text of every file `clients`, and updates the Secret for Kubernetes.
     fn edit_clients_files(&self, edit: impl Fn(&str) -> String) -> Result<()> {
         let mut files = self.clients_files()?;
         for file in &mut files {
             file.text = edit(&file.text);
         }
         replace_files(&files)?;
-        self.write_secret()
+        self.update_kubernetes_secret()
     }
 
     /// Reads the file `clients` at the top, and the copy of each node.
@@ -276,7 +288,8 @@ impl ClusterFolder {
         Ok(authorities_in(&self.path)?.iter().any(|own| trusted.contains(own)))
     }
 
-    /// Signs new certificates for all subdirectories that have one, or for none. Returns their names.
+    /// Renews the certificate of each subdirectory that has one, and returns the names of these subdirectories. If one
+    /// certificate cannot be signed, none is replaced.
     pub(crate) fn renew(&self) -> Result<Vec<String>> {
         let mut renewed = Vec::new();
         let mut certificates = Vec::new();
@@ -290,7 +303,7 @@ impl ClusterFolder {
             }
         }
         replace_files(&certificates)?;
-        self.write_secret()?;
+        self.update_kubernetes_secret()?;
         Ok(renewed)
     }
 
@@ -307,13 +320,15 @@ impl ClusterFolder {
         self.authority.sign(&key, &names).map_err(certificate_error)
     }
 
+    /// Creates `directory` with the [`Self::certificate_files`].
     fn create_with_certificate(&self, directory: &Path, names: &[String]) -> Result<()> {
         let files = self.certificate_files(directory, names)?;
         create_directory(directory)?;
         create_files(&files)
     }
 
-    /// Generates a private key and a certificate for `names`. Returns the files for `directory`, and writes nothing.
+    /// Returns the files for TLS in `directory`: a new private key, its certificate for `names`, and a copy of
+    /// `ca.crt`. Writes nothing.
     pub(super) fn certificate_files(
         &self,
         directory: &Path,
@@ -334,6 +349,7 @@ impl ClusterFolder {
 fn authorities_in(directory: &Path) -> Result<Vec<String>> {
     let pem: String = read(&directory.join(AUTHORITIES))?.split_whitespace().collect();
     let mut certificates = Vec::new();
+    // The BEGIN line has lost its space too. The text before the first such line is not a certificate.
     for block in pem.split("-----BEGINCERTIFICATE-----").skip(1) {
         // The first dash starts the END line.
         if let Some((base64, _)) = block.split_once('-') {
@@ -361,7 +377,7 @@ impl ClusterFolder {
     }
 
     /// Writes the files of all seats into the Secret, if the cluster runs on Kubernetes.
-    fn write_secret(&self) -> Result<()> {
+    fn update_kubernetes_secret(&self) -> Result<()> {
         let Some(release) = self.release()? else { return Ok(()) };
         let mut files = BTreeMap::new();
         for name in [AUTHORITIES, CURVE_KEYS, CLIENTS] {

@@ -14,7 +14,6 @@ use crate::terminal::input::read_text;
 /// The file with the cluster's public CURVE key, by which a client recognises the nodes.
 pub(super) const CLUSTER_KEY: &str = "cluster.pub";
 
-/// A file with its content.
 pub(super) struct TextFile {
     pub(super) path: PathBuf,
     pub(super) text: String,
@@ -41,7 +40,7 @@ pub(super) fn create_files(files: &[TextFile]) -> Result<()> {
     files.iter().try_for_each(|file| create_file(&file.path, &file.text))
 }
 
-/// Replaces each file atomically, and only after all new files are written.
+/// Replaces each file atomically. All new files are written under temporary names before the first rename.
 pub(super) fn replace_files(files: &[TextFile]) -> Result<()> {
     let mut temporary_paths = Vec::new();
     for TextFile { path, text } in files {

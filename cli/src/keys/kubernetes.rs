@@ -1,7 +1,7 @@
 //! The host names and the Kubernetes Secret for a cluster that runs as a Helm release.
 //!
-//! Each pod is one seat. One Secret has the identities of all seats. The names here must match
-//! `packaging/helm/templates/`.
+//! Each pod is one *seat*: a numbered position in the cluster, which keeps its certificate when its node gets a new
+//! id. One Secret has the identities of all seats. The names here must match `packaging/helm/templates/`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +14,9 @@ use base64::engine::general_purpose::STANDARD;
 pub(crate) const SECRET: &str = "secret.yaml";
 /// The file that names the release, so that each change of the directory can write the Secret again.
 pub(crate) const RELEASE: &str = "kubernetes.txt";
+
+const RELEASE_BYTES_MAX: usize = 40;
+const NAMESPACE_BYTES_MAX: usize = 63;
 
 /// A release and its namespace, written as `orders.shop`.
 #[derive(Debug, Clone)]
@@ -28,10 +31,11 @@ impl FromStr for Release {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (name, namespace) =
             text.split_once('.').ok_or("expected RELEASE.NAMESPACE, such as orders.shop")?;
-        if !is_label(name, 40) || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
+        let begins_with_letter = name.starts_with(|first: char| first.is_ascii_lowercase());
+        if !is_label(name, RELEASE_BYTES_MAX) || !begins_with_letter {
             return Err("a release has 1 to 40 of a-z, 0-9 and -, and begins with a letter");
         }
-        if !is_label(namespace, 63) {
+        if !is_label(namespace, NAMESPACE_BYTES_MAX) {
             return Err("a namespace has 1 to 63 of a-z, 0-9 and -");
         }
         Ok(Self { name: name.to_owned(), namespace: namespace.to_owned() })
@@ -53,8 +57,10 @@ impl fmt::Display for Release {
 }
 
 impl Release {
-    /// Returns the names by which clients of the HTTP API reach a seat. None ends with the namespace, because in a
-    /// certificate an ending such as `.backup` is the role of an operator.
+    /// Returns the names by which clients of the HTTP API reach a seat. They go into its certificate.
+    ///
+    /// The short form `orders-http.NAMESPACE` is left out on purpose. In a certificate, a name that ends with `.backup`
+    /// grants an operator's role, and a namespace could be called `backup`.
     pub(crate) fn hosts(&self, seat: u64) -> Vec<String> {
         let Self { name, namespace } = self;
         let mut hosts =

@@ -20,7 +20,7 @@ impl Host {
         format!("{self}:{port}")
     }
 
-    /// Returns the address that stands for all addresses of the server.
+    /// Returns the wildcard address for listening, in the IP version of this host.
     pub(crate) fn any_address(&self) -> &'static str {
         if self.0.starts_with('[') { "[::]" } else { "0.0.0.0" }
     }
@@ -48,7 +48,7 @@ pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NodeNumber {
     Id(u64),
-    /// The cluster chooses the id.
+    /// A stable position in the cluster. The cluster chooses the id of the node that takes it.
     Seat(u64),
 }
 

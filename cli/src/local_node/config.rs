@@ -18,7 +18,8 @@ pub(crate) struct ConfigSourceArgs {
     insecure: bool,
 }
 
-/// Reads and checks the configuration: the file, then the environment, then the flags.
+/// Reads and checks the configuration. The environment overrides the file, and the flags override both. `join` is the
+/// value of `--join`: the token with which a new node joins an existing cluster.
 pub(crate) fn read_config(source: &ConfigSourceArgs, join: Option<&JoinToken>) -> Result<Loaded> {
     let mut overrides = environment(std::env::vars_os())?;
     if source.insecure {
@@ -34,8 +35,10 @@ fn flag_override(flag: &str, key: &str, value: String) -> Override {
     Override { key: key.to_owned(), value, origin: Origin::Flag(flag.to_owned()) }
 }
 
+/// Parses the configuration key `log.filter`.
 pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {
-    // These parts of openraft log errors at each ordinary stop. The node logs their real errors itself.
+    // These parts of openraft log errors at each ordinary stop, so turn them off if the filter has `openraft=error`.
+    // The node logs their real errors itself.
     let quiet = "openraft::raft=off,openraft::core=off,openraft::storage::callback=off,";
     let quiet = if filter.split(',').any(|part| part == "openraft=error") { quiet } else { "" };
     EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))

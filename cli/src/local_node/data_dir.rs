@@ -1,4 +1,4 @@
-//! The data directory of a stopped node.
+//! The data directory of a stopped node, for `quorate repair` and `quorate snapshot restore`.
 
 use std::io;
 use std::path::Path;
@@ -8,10 +8,12 @@ use quorate_storage::log;
 
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// Printed when a new cluster has begun on a stopped node.
+/// Printed after a repair or a restore has made this node the only member of a new cluster. A *seat* is a stable
+/// position in a cluster, which a configuration can name instead of a node id.
 pub(crate) const NEXT_STEPS: &str = "start this node, and then add others: `quorate cluster token` shows how. Seats need `quorate cluster seat open`";
 
-/// Opens the data directory of a stopped node. Errors have the slug `refused`.
+/// Opens the data directory of a stopped node. `refused` is the slug (the error code of the CLI) for a directory
+/// that cannot be used, for example because the node still runs.
 pub(crate) fn open_data_dir(data_dir: &Path, refused: Slug) -> Result<FileDisk> {
     let unusable = |error: io::Error| {
         CliError::new(Exit::REFUSED, refused, error.to_string())

@@ -25,6 +25,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
             )
         }
         StartError::Identity(error) => CliError::input(error.to_string()).hint(error.hint),
+        // The genesis module is the one that a new cluster starts with.
         StartError::Genesis(unusable) if unusable.code == UNREADABLE => {
             CliError::input(error.to_string()).hint("correct `module` in the table [genesis]")
         }
@@ -32,6 +33,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
             CliError::new(Exit::MODULE_REJECTED, Slug::ModuleRejected, error.to_string())
                 .hint(admission::hint(unusable.code))
         }
+        // The node has panicked at an operation while it replayed its log.
         StartError::Replay(fault) if fault.poison.is_some() => {
             node_error(fault, data_dir)
         }
@@ -47,8 +49,8 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
     }
 }
 
-/// Converts the fault of a node that has failed. If the node panicked at an operation, logs the
-/// command that skips the operation in `data_dir`. `None` stands for a temporary directory.
+/// Converts the fault of a node that has failed. If the node panicked at an operation of the log (`fault.poison`), also
+/// logs the command that skips this operation. `data_dir` is `None` for a temporary directory, which needs no repair.
 pub(crate) fn node_error(fault: &Fault, data_dir: Option<&Path>) -> CliError {
     let Some(poison) = &fault.poison else {
         let error = stopped(&fault.message);

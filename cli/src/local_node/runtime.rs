@@ -9,11 +9,11 @@ use quorate_runtime::drive::Driver;
 
 use crate::error::{CliError, Result};
 
-/// Time for blocking tasks to end after the nodes. A snapshot that is being written could take
-/// minutes.
+/// How long to wait for blocking tasks once the nodes have stopped. Without a limit, a snapshot that is being written
+/// could delay the exit by minutes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs `nodes` to its end, in a runtime whose threads can also run queries.
+/// Runs the future `nodes` to completion. The threads of the runtime have stacks that are large enough for a module.
 pub(crate) fn run_nodes<T>(nodes: impl Future<Output = Result<T>>) -> Result<T> {
     // Half of the CPUs are enough, because the log and the module have threads of their own. With
     // more threads, a single command costs more CPU time.
@@ -29,6 +29,7 @@ pub(crate) fn run_nodes<T>(nodes: impl Future<Output = Result<T>>) -> Result<T> 
     result
 }
 
+/// Returns the source of time, tasks and random numbers for a real node, as opposed to a simulated one.
 pub(crate) fn driver() -> Result<Driver> {
     Driver::node().map_err(|error| CliError::host(format!("cannot get random bytes: {error}")))
 }
@@ -38,13 +39,14 @@ pub(crate) fn compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile"])
 }
 
-/// Returns the compiler for development, which compiles QuickJS only once for all modules.
+/// Returns the compiler for development. Every module in TypeScript contains the interpreter QuickJS, and this compiler
+/// reuses its machine code for all of them.
 pub(crate) fn reusing_compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile", "--reuse"]).patching()
 }
 
 fn own_program() -> PathBuf {
-    // This path works even if another version has replaced the program on disk.
+    // This path works even if a different version has replaced the program on disk.
     let own = PathBuf::from("/proc/self/exe");
     if own.exists() { own } else { std::env::current_exe().unwrap_or_else(|_| "quorate".into()) }
 }

@@ -14,7 +14,8 @@ pub(super) fn missing_settings(metadata: &Metadata) -> Vec<&'static str> {
     settings(&manifest.unwrap_or_default(), || workspace_has_debug_code(metadata))
 }
 
-/// `has_debug_code` reads all sources, so it is called only if the answer matters.
+/// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any source mentions
+/// `debug_assertions`. It reads all sources, so it is called only if the answer matters.
 fn settings(manifest: &str, has_debug_code: impl FnOnce() -> bool) -> Vec<&'static str> {
     let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
     let release = manifest.get("profile").and_then(|profiles| profiles.get("release"));

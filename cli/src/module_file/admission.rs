@@ -1,5 +1,8 @@
 //! Checks a module on this machine, as a node does before it activates the module: admission,
 //! compilation, and `quorate_init` with empty data. The limits are those of a new cluster.
+//!
+//! *Admission* is the static check of a module's imports, exports and sizes. Each of its rules has a code, such as
+//! `module-import`. The simulator (`Sim`) runs the other two steps.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -18,8 +21,8 @@ use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
-/// wasm-bindgen has this in the names of its imports and exports. A rejection quotes the name that breaks a rule, and
-/// has no separate field for it.
+/// The imports and exports of wasm-bindgen have this in their names. [`rejected`] searches the message for it, because
+/// the message is the only part of a rejection that contains the offending name.
 const WASM_BINDGEN_SYMBOL: &str = "__wbindgen";
 
 /// A module that a node would activate.
@@ -28,7 +31,7 @@ pub(crate) struct AdmittedModule {
     pub(crate) manifest: Manifest,
     pub(crate) bytes: usize,
     pub(crate) hash: ModuleHash,
-    /// Fuel that `quorate_init` used.
+    /// Fuel (wasmtime's count of instructions) that `quorate_init` used.
     pub(crate) init_fuel: u64,
     /// Number of keys that `quorate_init` wrote.
     pub(crate) init_keys: usize,
@@ -39,12 +42,12 @@ pub(crate) fn engine() -> Result<Engine> {
     Engine::new(Config::default()).map_err(|fault| CliError::host(fault.message))
 }
 
-/// Returns an engine that compiles QuickJS only once for all modules.
+/// Returns an engine for modules in TypeScript. They all contain the interpreter QuickJS, which it compiles only once.
 pub(crate) fn reusing_engine() -> Result<Arc<Engine>> {
     Ok(Arc::new(engine()?.with_compiler(reusing_compiler())))
 }
 
-/// Returns the settings with which a simulation of `code` starts soonest.
+/// Returns the settings with which a simulation of `code` starts fastest.
 pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
     Ok(match quickjs_version(code) {
         Some(_) => Sim::builder().engine(reusing_engine()?),
@@ -60,19 +63,12 @@ pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<(
     }
 }
 
-/// Checks the module `code`. Error messages contain the name of its file.
+/// Runs all three checks of the module `code`: the rules, compilation and `quorate_init`. `file` names it in errors.
 pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
+    // Turn off the extra checks of the simulator, such as running each operation twice. A node has none of them.
     let checks = Checks { twice: false, snapshots: false, codec: false };
-    let sim = simulator_for(code)?.checks(checks).code(code).map_err(|error| match error {
-        StartError::NotActivated { why, text, .. } if matches!(*why, NotActivated::Failed(_)) => {
-            let text = format!("{}: {text}", file.display());
-            CliError::new(Exit::MODULE_REJECTED, Slug::ModuleInitFailed, text).hint(
-                "a cluster runs the module's `init` once, with empty data; to debug it in Rust, use\n\
-                 `Sim::native` of quorate-sim",
-            )
-        }
-        error => start_error(file, error),
-    })?;
+    let started = simulator_for(code)?.checks(checks).code(code);
+    let sim = started.map_err(|error| init_error(file, error))?;
     let machine = sim.into_machine();
     Ok(AdmittedModule {
         manifest: machine.manifest().map_err(|problem| CliError::host(problem.to_string()))?,
@@ -81,6 +77,20 @@ pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
         init_fuel: machine.fuel().total,
         init_keys: machine.data().len(),
     })
+}
+
+/// Like [`start_error`], with a hint for debugging if the module's `init` has failed.
+fn init_error(file: &Path, error: StartError) -> CliError {
+    match error {
+        StartError::NotActivated { why, text, .. } if matches!(*why, NotActivated::Failed(_)) => {
+            let text = format!("{}: {text}", file.display());
+            CliError::new(Exit::MODULE_REJECTED, Slug::ModuleInitFailed, text).hint(
+                "a cluster runs the module's `init` once, with empty data; to debug it in Rust, use\n\
+                 `Sim::native` of quorate-sim",
+            )
+        }
+        error => start_error(file, error),
+    }
 }
 
 /// Converts an error of the simulator that activates a module.

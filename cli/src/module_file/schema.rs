@@ -1,4 +1,7 @@
 //! Reads the schema of a compiled module, and adds one.
+//!
+//! The *schema* has the types of the module's payloads, as JSON Schema, in a custom section of the `.wasm` file. For a
+//! module in Rust, the build gets it with [`ask_module`], and stores it with [`append`].
 
 use std::path::Path;
 
@@ -12,8 +15,8 @@ use quorate_schema::Schema;
 use super::admission::rejected;
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// Kind of payload for which a module with the feature `schema` returns its schema
-/// (`guest-sdk/src/entry.rs`).
+/// The input of the export `quorate_payload_to_json` begins with the kind of the payload. For this special kind, a
+/// module with the feature `schema` returns its schema instead (`guest-sdk/src/entry.rs`).
 const SCHEMA_KIND: u8 = 7;
 
 /// Reads the schema of a compiled module.
@@ -32,7 +35,7 @@ pub(crate) fn no_schema(text: &str) -> CliError {
     )
 }
 
-/// Returns the module with a schema.
+/// Returns `code` with `schema` appended. `file` only names the module in errors.
 pub(crate) fn append(file: &Path, code: &[u8], schema: &[u8]) -> Result<Vec<u8>> {
     quorate_schema::append(code, schema)
         .map_err(|error| CliError::input(format!("{}: {error}", file.display())))

@@ -1,14 +1,16 @@
-//! Tests the errors for an invalid file of services.
+//! Tests the errors for an invalid `services.toml`.
 
 use super::*;
 
 #[test]
 fn mistakes_in_the_file_are_named() {
+    // Returns a file in which the service `a` has `count` partitions. At most 64 are allowed.
     let partitions = |count: u32| {
         let table = |port| format!("[[services.a.partitions]]\nendpoints = ['tcp://a:{port}']\n");
         (1..=count).map(table).collect::<String>()
     };
     assert!(Services::parse(&partitions(64), FILE_NAME.into()).is_ok());
+    // Each case has the text of a file, and a part of its error.
     for (text, expected) in [
         ("", "no table [services.NAME]"),
         ("[billing]", "unknown field `billing`"),

@@ -32,6 +32,7 @@ impl Problem {
 
 /// Returns `None` if a valid snapshot can begin with this chunk.
 pub(crate) fn first_chunk_problem(chunk: &[u8]) -> Option<Problem> {
+    // Checks the hash, and that this is chunk number 0.
     if checked_payload(0, chunk).is_some() {
         return None;
     }
@@ -62,7 +63,7 @@ pub(super) fn problem_at_ends(file: &File, bytes: u64) -> io::Result<Option<Prob
     Ok(None)
 }
 
-/// `name` names the file.
+/// Converts an error of the decoder. `name` is the path of the file, or "standard input".
 pub(super) fn unreadable(name: &str, error: SnapshotDecodeError) -> CliError {
     match error {
         SnapshotDecodeError::Io(error) => CliError::host(format!("cannot read {name}: {error}")),

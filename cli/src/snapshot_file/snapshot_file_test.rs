@@ -1,3 +1,5 @@
+//! Encodes snapshots in memory, and reads them back through [`SnapshotFile`].
+
 use std::collections::BTreeMap;
 
 use quorate_core::module::{Manifest, ModuleHash};
@@ -9,6 +11,7 @@ use crate::command_line::Cli;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// Encodes a snapshot with these records. The values in its header are arbitrary.
 fn snapshot(records: &Records) -> Vec<u8> {
     let keys = records.len() as u64;
     let header = SnapshotHeader { cluster: [1; 16], term: 1, index: 9, membership: vec![], keys };
@@ -17,10 +20,11 @@ fn snapshot(records: &Records) -> Vec<u8> {
     encoder.finish().unwrap().0
 }
 
-/// Returns the module's data as `KEY=VALUE`, or the message of the error.
+/// Returns the module's data as `KEY=VALUE`, with the first three bytes of each value, or the message of the error.
 fn read(snapshot: &[u8]) -> Result<Vec<String>, String> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(snapshot).unwrap();
+    // Any command will do. JSON output hides the progress bar.
     let options = Cli::parse_line(["quorate", "version", "-o", "json"]).unwrap().options;
     let mut found = Vec::new();
     let read = SnapshotFile::new(&file, "x".to_owned(), &options).and_then(|mut file| {
@@ -35,6 +39,7 @@ fn read(snapshot: &[u8]) -> Result<Vec<String>, String> {
 
 #[test]
 fn error_names_what_is_wrong_with_a_file() {
+    // A valid snapshot of three chunks, with the one key `a`. The byte 0x40 is the prefix of the module's data.
     let sound = snapshot(&[(b"\x40a".to_vec(), vec![b'v'; 5 * CHUNK_BYTES_MAX / 2])].into());
     assert_eq!(read(&sound).unwrap(), ["a=vvv"]);
     let flipped = |at: usize| {
@@ -75,6 +80,8 @@ fn snapshot_of_a_migration_shows_the_data_from_before() {
         from: 1,
         cursor: Vec::new(),
     };
+    // The migration has added `added`, changed `changed`, and deleted `deleted` and `z`. An undo record has the value
+    // of its key from before the migration.
     let mut records = Records::from([(keys::MIGRATION.to_vec(), migration.to_bytes())]);
     for key in ["added", "changed", "same"] {
         records.insert([&[MODULE_DATA], key.as_bytes()].concat(), b"new".to_vec());

@@ -27,6 +27,7 @@ use crate::terminal::progress::ProgressBar;
 pub(crate) struct Target {
     /// For a regular file, the path after all symbolic links. For a stream, only its name in errors.
     path: PathBuf,
+    /// `None` for a regular file.
     stream: Option<Arc<File>>,
 }
 
@@ -39,6 +40,7 @@ impl Target {
             return Self::stream(path, stdout);
         }
         match fs::metadata(path) {
+            // A path such as /dev/stdout.
             Ok(found) if is_same_file(&stdout, &found) => Self::stream(path, stdout),
             Ok(found) if found.is_dir() => Err(unsuitable(path, "a directory")),
             Ok(found) if found.is_file() => {
@@ -62,7 +64,8 @@ impl Target {
     }
 
     fn regular_file(path: &Path) -> Self {
-        // Follow the links one by one, because the last target may not exist yet. `open` has refused a cycle.
+        // `canonicalize` would fail if the file does not exist yet, so follow symbolic links one by one. This ends,
+        // because `fs::metadata` in `open` fails for a cycle of links.
         let mut path = path.to_owned();
         while let Ok(next) = fs::read_link(&path) {
             path = directory_of(&path).join(next);
@@ -114,7 +117,8 @@ impl Target {
     }
 }
 
-/// Downloads a snapshot of the cluster to a file without a name, which vanishes however the process ends.
+/// Downloads a snapshot of the cluster to a file without a name, which vanishes however the process ends. With `stale`,
+/// the snapshot need not be confirmed as current by a majority.
 pub(crate) async fn download_to_temporary_file(
     cluster: &Cluster,
     stale: bool,
@@ -123,6 +127,7 @@ pub(crate) async fn download_to_temporary_file(
     let directory = std::env::temp_dir();
     let failed = |error| write_error(&directory, &error);
     let file = tempfile::tempfile_in(&directory).map_err(failed)?;
+    // The file has no name, so it cannot be renamed, and is written like a stream. Errors name its directory.
     let target = Target::stream(&directory, file.try_clone().map_err(failed)?)?;
     let progress = ProgressBar::new(options);
     cluster.save_snapshot(stale, || target.writer(), &progress).await?;
@@ -148,6 +153,7 @@ impl SnapshotWriter for Writer<'_> {
         written.map_err(|error| self.target.failed(&error))
     }
 
+    /// Bytes that went to a stream cannot be taken back.
     fn can_start_over(&self) -> bool {
         self.temporary.is_some() || self.bytes == 0
     }

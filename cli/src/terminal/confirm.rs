@@ -1,4 +1,4 @@
-//! Questions before something is deleted.
+//! Asks the user before a command deletes or replaces something.
 
 use std::io::{self, BufRead, IsTerminal as _, Write as _};
 

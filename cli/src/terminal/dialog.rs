@@ -35,6 +35,7 @@ impl Dialog for TerminalDialog<'_> {
         eprintln!("warning: {text}");
     }
 
+    /// Returns true if a person is at the terminal, and has not already answered with `--yes`.
     fn can_ask(&self) -> bool {
         !self.options.yes && self.bar.is_shown() && io::stdin().is_terminal()
     }

@@ -1,4 +1,4 @@
-//! Files and standard input that the command line names.
+//! Reads the files that a command line names. The path `-` is standard input.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,6 +11,7 @@ use crate::error::{CliError, Result};
 /// Reads a file of at most `bytes_max` bytes, or standard input if `path` is `-`.
 pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
+    // One extra byte shows whether the file is too long.
     let read = open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes));
     let name = name(path);
     read.map_err(|error| CliError::input(format!("cannot read {name}: {error}")))?;
@@ -21,7 +22,7 @@ pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`read_file`], for a text file from any editor. Refuses bytes that are not UTF-8.
+/// Like [`read_file`], for a text file. Refuses bytes that are not UTF-8.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     decode(path, &read_file(path, bytes_max)?)
 }

@@ -1,12 +1,12 @@
-//! Formats a log line, panic or trap of a module.
+//! Formats a log line, panic or trap of a module for the terminal. A node reports these through its admin API.
 
 use quorate_admin_api::{LineKind, ModuleLine};
 use quorate_operator::escape::one_line;
 
 /// Stands for a field that the node has not sent.
 const UNKNOWN: &str = "?";
-/// A backtrace of the admin API lists a function without a name as `function 17`. That released format has no
-/// separate field which says so.
+/// In a backtrace, a function without a name appears as `function 17`. The format is released and has no flag for
+/// this, so the prefix is the only sign.
 const UNNAMED_FUNCTION: &str = "function ";
 
 pub(crate) fn format_line(line: &ModuleLine) -> String {
@@ -16,6 +16,7 @@ pub(crate) fn format_line(line: &ModuleLine) -> String {
             Some(level) => format!("{level}: {text}"),
             None => format!("{UNKNOWN}: {text}"),
         },
+        // Here, `text` is the number of lines.
         LineKind::Dropped => format!("{text} lines dropped, because the module logs too much"),
         LineKind::Panic => {
             let file = line.file.as_deref().unwrap_or(UNKNOWN);
@@ -31,7 +32,8 @@ pub(crate) fn format_line(line: &ModuleLine) -> String {
     }
 }
 
-/// Formats the log entry of the operation and its fuel, in parentheses. Empty if neither is known.
+/// Formats the log index of the failed operation, and the fuel (counted instructions) that it used, in parentheses.
+/// Empty if neither is known.
 fn format_operation(line: &ModuleLine) -> String {
     let mut details = Vec::new();
     if let Some(entry) = &line.entry {
@@ -43,8 +45,8 @@ fn format_operation(line: &ModuleLine) -> String {
     if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) }
 }
 
-/// Formats one indented line for each function. Empty if no function has a name, as in QuickJS, because the
-/// numbers alone tell an author nothing.
+/// Formats one indented line for each function. Empty if no function has a name, as in a module in TypeScript,
+/// because the numbers alone tell an author nothing.
 fn format_backtrace(functions: &[String]) -> String {
     if functions.iter().all(|function| function.starts_with(UNNAMED_FUNCTION)) {
         return String::new();

@@ -1,4 +1,4 @@
-//! Standard output, exit codes, and the log on standard error.
+//! Prints the results of commands to standard output, as text or JSON, and sets up the log on standard error.
 
 use std::io::{self, Write as _};
 
@@ -10,7 +10,7 @@ use crate::error::{CliError, Exit, Result};
 use crate::options::{Format, GlobalArgs};
 use quorate_operator::escape::escape_controls;
 
-/// Writes `text` and a line end to standard output. If nobody reads the output any more, the
+/// Writes `text` and a newline to standard output, with control characters escaped. If the pipe is closed, the
 /// returned error ends the command without a message.
 pub(crate) fn print(text: &str) -> Result<()> {
     print_bytes((escape_controls(text.trim_end_matches('\n')) + "\n").as_bytes())
@@ -43,7 +43,7 @@ pub(crate) fn print_result<T: Serialize>(
     Ok(Exit::OK)
 }
 
-/// Writes the result of each partition of a service. `text` gets its number and its result.
+/// Writes the result of each partition of a service. `text` gets the partition's number, from 1, and its result.
 pub(crate) fn print_partitions<T: Serialize>(
     results: &[T],
     text: impl Fn(u32, &T) -> String,

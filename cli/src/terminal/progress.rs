@@ -8,6 +8,7 @@ use quorate_operator::Progress;
 
 use crate::options::{Format, GlobalArgs};
 
+/// The interval at which the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Shows nothing if standard error is not a terminal, or if the output is JSON.
@@ -36,6 +37,7 @@ impl Progress for ProgressBar {
         !self.bar.is_hidden()
     }
 
+    /// A `length` of 0 means that it is unknown. Then only a spinner and the message are shown.
     fn begin(&self, length: u64, task: &'static str) {
         let template = match length {
             0 => "{spinner} {wide_msg}",

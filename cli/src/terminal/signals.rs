@@ -12,7 +12,9 @@ pub(crate) struct Signals {
     interrupt: Signal,
     quit: Signal,
     terminate: Signal,
+    /// `None` if the process ignores SIGHUP, as under `nohup`.
     hangup: Option<Signal>,
+    /// Whether the process had a terminal when it began to listen.
     had_terminal: bool,
 }
 
@@ -48,9 +50,13 @@ impl Signals {
     }
 
     /// Waits for a signal that stops a node. SIGHUP does so only if the terminal of the node was closed.
-    /// Otherwise its sender wants a reload.
+    /// Any other SIGHUP is a request to reload, which is only logged.
     pub(crate) async fn next_stop(&mut self) {
-        while self.next().await == Exit::HUNG_UP && (!self.had_terminal || has_terminal()) {
+        while self.next().await == Exit::HUNG_UP {
+            let has_lost_terminal = self.had_terminal && !has_terminal();
+            if has_lost_terminal {
+                return;
+            }
             tracing::info!(
                 "ignored SIGHUP: identity files are reloaded by themselves, and the configuration at a restart"
             );
@@ -65,11 +71,13 @@ fn has_terminal() -> bool {
 /// Returns true if this process should outlive its terminal, because `nohup` started it.
 fn ignores_hangup() -> bool {
     if cfg!(not(target_os = "linux")) {
-        // A child process inherits that a signal is ignored.
+        // A child inherits ignored signals. So a shell survives its own SIGHUP only if this process ignores it.
         let child = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
         return child.is_ok_and(|status| status.success());
     }
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
+    // The line `SigIgn` has the ignored signals, as a mask in hexadecimal. Its lowest bit is signal 1, SIGHUP.
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & 1 == 1)
 }

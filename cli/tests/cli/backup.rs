@@ -1,8 +1,12 @@
 //! Tests the commands of `quorate backup`, with archives in directories.
 //!
-//! Some tests copy a running cluster, mostly one node of `quorate dev`. The others read an archive that a release
-//! has written. Both usually have the module tally, which counts names: `call --hex 61` counts the name `a`, under
-//! the key `aa`.
+//! An *archive* has the snapshots and the log that a backup has copied. Some tests copy a running cluster, mostly one
+//! node of `quorate dev`. The others read an archive that a release has written.
+//!
+//! Most tests use the module tally, which counts names. `call --hex 61` counts the name `a`, and stores the count under
+//! the key `aa`. `backup history - aa` lists the changes of that key, where `-` says that it is in no collection.
+//!
+//! Exit codes: 1 is a refusal, 2 a usage error, and 6 a rejected module.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -31,7 +35,7 @@ fn quorate(arguments: &[&str]) -> Output {
 }
 
 /// Parses each line of standard output as JSON.
-fn lines(output: &Output) -> Vec<Value> {
+fn json_lines(output: &Output) -> Vec<Value> {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
@@ -41,7 +45,7 @@ fn lines(output: &Output) -> Vec<Value> {
 fn backup(archive: &str, arguments: &[&str]) -> Vec<Value> {
     let output = quorate(&[&["backup"], arguments, &["--from", archive, "-o", "json"]].concat());
     assert!(output.status.success(), "{output:?}");
-    lines(&output)
+    json_lines(&output)
 }
 
 /// Checks the exit code, and a part of standard error.
@@ -52,21 +56,20 @@ fn assert_fails(output: &Output, code: i32, text: &str) {
 }
 
 /// A running `quorate backup run`. It is killed if the test fails.
-struct Run {
+struct BackupProcess {
     child: Process,
     /// The address at which the process serves its metrics.
     metrics: String,
 }
 
-impl Run {
+impl BackupProcess {
     fn start(endpoint: &str, archive: &str) -> Self {
         let mut run = Command::new(QUORATE);
         run.args(["backup", "run", "--to", archive]);
         Self::spawn(run, endpoint)
     }
 
-    /// Starts a command line of `backup run`, after adding the endpoint, a short interval and an address for
-    /// metrics.
+    /// Starts `run`, a command line of `backup run`. Adds the endpoint, a short interval and an address for metrics.
     fn spawn(mut run: Command, endpoint: &str) -> Self {
         let metrics = format!("127.0.0.1:{}", free_ports());
         run.args(["--interval", "100ms"]);
@@ -84,7 +87,17 @@ impl Run {
         text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
-    /// Waits until a metric has reached `value`. With `last_index` and 1, this waits for the first snapshot.
+    /// An archive begins with a snapshot, so it has a last index as soon as it has that.
+    fn wait_for_first_snapshot(&self) {
+        self.wait_until_at_least("last_index", 1.0);
+    }
+
+    /// Waits until the archive has this log entry. `index` is a string, as in the JSON of the CLI.
+    fn wait_for_entry(&self, index: &Value) {
+        self.wait_until_at_least("last_index", index.as_str().unwrap().parse().unwrap());
+    }
+
+    /// Waits until a metric has reached `value`.
     fn wait_until_at_least(&self, name: &str, value: f64) {
         let deadline = Instant::now() + DEADLINE;
         while self.metric(name).is_none_or(|found| found < value) {
@@ -94,7 +107,7 @@ impl Run {
     }
 }
 
-/// Starts a cluster with the module tally, which compiles quickly.
+/// Starts one node with the module tally (version 1, state version 1), which compiles quickly.
 fn start_tally(folder: &Path) -> Dev {
     let module = folder.join("tally.wasm");
     fs::write(&module, Tally::new(1, 1).wasm()).unwrap();
@@ -119,7 +132,7 @@ fn dev_shows_who_deleted_a_key_and_the_data_before() {
     let deleted = dev.json(&["call", "delete", "key=color"]);
 
     // The history of the key has both of its changes, with their commands.
-    let changes = lines(&dev.run(&["backup", "history", "values", "color", "-o", "json"]));
+    let changes = json_lines(&dev.run(&["backup", "history", "values", "color", "-o", "json"]));
     let [set, delete] = &*changes else { panic!("{changes:?}") };
     assert_eq!(set["command"], r#"{"set":{"key":"color","value":"red"}}"#);
     assert_eq!((&delete["index"], &delete["value"]), (&deleted["commit-index"], &Value::Null));
@@ -143,10 +156,10 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     let archive = archive.to_str().unwrap();
 
     // The process follows the log, ends cleanly, and leaves an archive that only its owner can read.
-    let mut run = Run::start(&dev.endpoint, archive);
-    run.wait_until_at_least("last_index", 1.0);
-    let set = dev.json(&["call", "--hex", "61"]);
-    run.wait_until_at_least("last_index", set["commit-index"].as_str().unwrap().parse().unwrap());
+    let mut run = BackupProcess::start(&dev.endpoint, archive);
+    run.wait_for_first_snapshot();
+    let called = dev.json(&["call", "--hex", "61"]);
+    run.wait_for_entry(&called["commit-index"]);
     assert!(run.metric("age_seconds").unwrap().is_finite());
     run.child.signal(Signal::TERM);
     assert_eq!(run.child.wait().unwrap().code(), Some(0));
@@ -159,6 +172,7 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     let verified = backup(archive, &["verify", "--all", "--max-age", "1h"]).remove(0);
     assert_eq!(verified["cluster-id"], cluster);
     assert_eq!(verified["hash-checked-index"], verified["last-index"]);
+    // `2a0e` is the start of the id of the released cluster.
     let old = ["backup", "verify", "--from", archive, "--cluster", "2a0e", "--max-age", "1h"];
     assert_fails(&quorate(&old), 1, "the archive ends at");
 }
@@ -169,6 +183,7 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let dev = start_tally(folder.path());
     let key = age::pq::Identity::generate();
     fs::write(folder.path().join("key"), key.to_string().expose_secret()).unwrap();
+    // Returns a command line of `quorate backup`, with `folder` as the home directory and the working directory.
     let at_home = |arguments: &[&str]| {
         let mut command = Command::new(QUORATE);
         command.arg("backup").args(arguments).current_dir(&folder).env("HOME", folder.path());
@@ -178,11 +193,12 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
 
     // Copy two commands. The CLI itself must expand the `~` in the variable.
     let public = key.to_public().to_string();
-    let run = Run::spawn(at_home(&["run", "--encrypt-to", &public]), &dev.endpoint);
-    run.wait_until_at_least("last_index", 1.0);
-    let index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
-    let later = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
-    run.wait_until_at_least("last_index", later.as_str().unwrap().parse().unwrap());
+    let run = BackupProcess::spawn(at_home(&["run", "--encrypt-to", &public]), &dev.endpoint);
+    run.wait_for_first_snapshot();
+    let first_index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
+    let second_index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
+    run.wait_for_entry(&second_index);
+    // By default, the archive keeps 30 days.
     assert_eq!(run.metric("keep_seconds"), Some(30.0 * SECONDS_PER_DAY));
     assert!(folder.path().join("archive/record").exists() && !folder.path().join("~").exists());
 
@@ -190,7 +206,8 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let output = |arguments: &[&str]| at_home(arguments).args(["-o", "json"]).output().unwrap();
     assert!(output(&["verify", "--no-replay", "--endpoints", &dev.endpoint]).status.success());
     let deadline = Instant::now() + DEADLINE;
-    let reports = || lines(&dev.run(&["cluster", "status", "-o", "json"]))[0]["backup"].clone();
+    let reports =
+        || json_lines(&dev.run(&["cluster", "status", "-o", "json"]))[0]["backup"].clone();
     while reports()["ok"] != true {
         assert!(Instant::now() < deadline, "the nodes lack a report: {}", reports());
         std::thread::sleep(std::time::Duration::from_millis(100));
@@ -198,9 +215,9 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
 
     // With the key, a restore to the time of the first command ends at its entry. It never overwrites data.
     assert_fails(&output(&["restore"]), 2, "is encrypted");
-    let time = lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
+    let time = json_lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
-    assert_eq!(lines(&restored)[0]["index"], index, "{restored:?}");
+    assert_eq!(json_lines(&restored)[0]["index"], first_index, "{restored:?}");
     assert_fails(&output(&["restore", "--key", "key"]), 1, "not empty");
 }
 
@@ -212,16 +229,16 @@ async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
     let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
     let add = |cluster: &Cluster, amount: &str| {
         let added = cluster.quorate(&["call", "add", amount, "--timeout", "90s", "-o", "json"]);
-        lines(&added.unwrap()).remove(0)
+        json_lines(&added.unwrap()).remove(0)
     };
 
     let cluster = Cluster::start_with(settings.clone()).await.unwrap();
     // The first command is in the snapshot of the archive, and the second one in its log.
     add(&cluster, "5");
-    let run = Run::start(&cluster.endpoints()[0], archive);
-    run.wait_until_at_least("last_index", 1.0);
-    let index = add(&cluster, "20")["commit-index"].as_str().unwrap().parse().unwrap();
-    run.wait_until_at_least("last_index", index);
+    let run = BackupProcess::start(&cluster.endpoints()[0], archive);
+    run.wait_for_first_snapshot();
+    let added = add(&cluster, "20");
+    run.wait_for_entry(&added["commit-index"]);
     drop(run);
     drop(cluster);
 
@@ -239,12 +256,13 @@ fn default_of_keep_leaves_a_recorded_retention() {
     let folder = tempfile::tempdir().unwrap();
     let dev = start_tally(folder.path());
     let archive = folder.path().join("archive");
-    // The second run has no `--keep`, and must keep the retention of the first.
+    // The *retention* is how far back an archive reaches. The second run has no `--keep`, and must use that of the
+    // first.
     for (options, days) in [(&["--keep", "2d"][..], 2.0), (&[], 2.0), (&["--keep", "90d"], 90.0)] {
         let mut run = Command::new(QUORATE);
         run.args(["backup", "run", "--to"]).arg(&archive).args(options);
-        let run = Run::spawn(run, &dev.endpoint);
-        run.wait_until_at_least("last_index", 1.0);
+        let run = BackupProcess::spawn(run, &dev.endpoint);
+        run.wait_for_first_snapshot();
         assert_eq!(run.metric("keep_seconds"), Some(days * SECONDS_PER_DAY));
     }
 }
@@ -254,10 +272,12 @@ fn gap_fails_verify_until_it_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let archive = folder.path().to_str().unwrap();
 
-    // Copy the archive of the release, and delete one segment of its log.
+    // Copy the archive of the release, and delete one segment of its log. The lost entries are a *gap*.
     let mut copy = Command::new("cp");
     assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
+    // An archive writes its objects in this directory first. It is empty, so the copy in git lacks it.
     fs::create_dir(folder.path().join("incoming")).unwrap();
+    // The directory is named after the cluster's id. The name of a segment begins with its first and last index.
     let log = folder.path().join("2a0e81d355c34d6fc61a9ac021887333/log");
     fs::remove_file(log.join("00000000000000000011-00000000000000000013-1798290568015399"))
         .unwrap();
@@ -274,7 +294,7 @@ fn gap_fails_verify_until_it_is_accepted() {
 fn age_is_infinite_without_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let endpoint = format!("tcp://127.0.0.1:{}", free_ports());
-    let run = Run::start(&endpoint, folder.path().to_str().unwrap());
+    let run = BackupProcess::start(&endpoint, folder.path().to_str().unwrap());
     run.wait_until_at_least("failures_total", 1.0);
     assert_eq!(run.metric("age_seconds"), Some(f64::INFINITY));
 }
@@ -300,7 +320,7 @@ fn archive_of_a_release_is_verified_searched_and_restored() {
     restore.args(["snapshot", "restore", file, "-o", "json"]);
     let restored =
         restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node")).output().unwrap();
-    assert_eq!(lines(&restored)[0]["index"], extracted["index"], "{restored:?}");
+    assert_eq!(json_lines(&restored)[0]["index"], extracted["index"], "{restored:?}");
 }
 
 #[test]
@@ -316,11 +336,11 @@ fn compare_fails_if_an_answer_differs() {
         ])
     };
 
-    // A response starts with the module's version, so those of the first version differ. The last line is a
-    // summary.
+    // Replay the whole archive (`1000y`) with version 2. The first byte of a response is the module's version, so what
+    // version 1 has answered (`was`) differs from what version 2 would answer. The last line is a summary.
     let output = compare(&module, "1000y");
     assert_fails(&output, 6, "module-answers-differ");
-    let lines = lines(&output);
+    let lines = json_lines(&output);
     assert_eq!(
         (&lines[0]["was"], &lines[0]["would"]),
         (&json!("010100000000000000"), &json!("020100000000000000"))
@@ -338,6 +358,7 @@ fn mistakes_are_refused_with_their_cause() {
     let empty = folder.path().to_str().unwrap();
     let absent = format!("{empty}/absent");
     let file = format!("{empty}/snapshot");
+    // Each case has the arguments, the exit code, and a part of the error.
     for (arguments, code, text) in [
         (&["list", "--from", &absent][..], 1, "archive-unreachable"),
         (&["verify", "--from", empty], 1, "has no backup"),

@@ -1,6 +1,8 @@
 //! Starts clusters with `quorate dev`, and uses them from the command line.
 //!
 //! The other tests of the CLI also start their clusters with [`start`] and [`Dev`].
+//!
+//! Exit codes: 1 is a refusal, 2 a usage error, 6 a rejected module, and 130 Ctrl-C.
 
 use std::io::{BufReader, Lines, Write as _};
 use std::net::TcpListener;
@@ -32,7 +34,7 @@ pub(crate) fn start(nodes: u16) -> Dev {
     start_with(Command::new(QUORATE), nodes, &[])
 }
 
-/// Like [`start`], with flags for `dev`. `quorate` runs the CLI, and may set its environment.
+/// Like [`start`], with flags for `dev`. `quorate` is the command for the CLI, whose environment the caller may set.
 pub(crate) fn start_with(quorate: Command, nodes: u16, flags: &[&str]) -> Dev {
     start_at(quorate, nodes, free_ports(), flags)
 }
@@ -62,13 +64,14 @@ impl Dev {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// Types lines such as `stop 1` into standard input, and returns the next line of the output.
-    fn order(&mut self, lines: &str) -> String {
+    /// Types *orders* such as `stop 1` into `quorate dev`, one on each line. Returns the next line of its standard
+    /// output, which answers the first valid order.
+    fn type_orders(&mut self, lines: &str) -> String {
         writeln!(self.child.stdin.as_ref().unwrap(), "{lines}").unwrap();
         self.output.next().unwrap().unwrap()
     }
 
-    /// Sends a request to the printed HTTP address, and returns the body of the response.
+    /// Sends a request to `/v1/PATH` of the cluster's HTTP API, and returns the body of the response.
     fn post(&self, path: &str, body: &str) -> String {
         let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + HTTP_PORT_OFFSET);
         succeed(Command::new("curl").args(["-sS", &url, "-d", body])).trim().to_owned()
@@ -86,7 +89,7 @@ impl Dev {
     }
 }
 
-/// Checks that `quorate stream` prints the key `a`, which must be "1", and then its change.
+/// Checks that `quorate stream` prints the value of the key `a`, and then its change. The caller has set it to "1".
 fn check_stream(dev: &Dev) {
     let watch = ["stream", "watch", "key=a", "--endpoints", &dev.endpoint, "--timeout", "30s"];
     let (mut stream, mut lines) = Process::with_output(Command::new(QUORATE).args(watch));
@@ -99,6 +102,7 @@ fn check_stream(dev: &Dev) {
 
 /// Checks that shell completion offers the fields of the cluster's module, and nothing without a cluster.
 fn check_completion(dev: &Dev) {
+    // Asks as the shell fish does. The last word is the one to complete. Each line has a candidate, a tab and its help.
     let complete = |words: &[&str]| {
         let mut shell = Command::new(QUORATE);
         shell.env("QUORATE_COMPLETE", "fish").args(["--", "quorate"]).args(words);
@@ -128,6 +132,7 @@ fn used_address_is_reported() {
 #[test]
 fn cluster_works_from_the_command_line() {
     let dev = start(3);
+    // One line has the HTTP address, and then each node has a line.
     assert_eq!(dev.lines.len(), 4, "{:?}", dev.lines);
     assert_eq!(dev.lines[1], format!("client {}", dev.endpoint));
 
@@ -141,11 +146,12 @@ fn cluster_works_from_the_command_line() {
 
     // All three nodes are healthy, and have the same data.
     let status = dev.json(&["cluster", "status"]);
-    assert_eq!((&status["healthy"], status["nodes"].as_array().unwrap().len()), (&true.into(), 3));
+    assert_eq!(status["healthy"], true);
+    assert_eq!(status["nodes"].as_array().unwrap().len(), 3);
     let hash = dev.json(&["cluster", "hash"]);
     assert_eq!(hash["equal"], true);
 
-    // An unknown command is a usage error. A key that is too long is an error of the module.
+    // An unknown command is a usage error. A key of more than 256 bytes is an error of the module.
     let refused = dev.run(&["call", r#"{"frobnicate":1}"#]);
     assert_eq!(refused.status.code(), Some(2));
     let long = format!(r#"{{"get":{{"key":"{}"}}}}"#, "x".repeat(257));
@@ -169,8 +175,9 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     assert_eq!(dev.post("call/add", "1"), "1");
 
     // Three wrong orders only print errors. The fourth stops node 1, and the other two nodes still serve.
-    let said = dev.order("stop 4\nstart 1\nhalt\nstop 1");
+    let said = dev.type_orders("stop 4\nstart 1\nhalt\nstop 1");
     assert!(said.starts_with("stopped node 1; node ") && said.ends_with(" leads"), "{said}");
+    // The `N` of `stopped node 1; node N leads`.
     let leader = said.split(' ').nth(4).unwrap();
     assert_eq!(dev.post("call/add", "2"), "3");
     let errors = std::fs::read_to_string(errors.path()).unwrap();
@@ -180,13 +187,13 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     assert!(!errors.contains("to stop or start a node"), "a pipe needs no hint: {errors}");
 
     // With a second node stopped, there is no majority.
-    let said = dev.order("stop leader");
+    let said = dev.type_orders("stop leader");
     assert!(said.starts_with(&format!("stopped node {leader}; no node leads")), "{said}");
     let refusal = dev.post("query", "null");
     assert!(refusal.contains("no majority"), "{refusal}");
 
     // Node 1 restores the majority, and no command is lost.
-    assert!(dev.order("start 1").ends_with(" leads"));
+    assert!(dev.type_orders("start 1").ends_with(" leads"));
     // The end of the input changes nothing.
     drop(dev.child.stdin.take());
     assert_eq!(dev.post("query", "null"), "3");
@@ -196,15 +203,15 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
 /// Checks that `quorate dev` removes its temporary data when it gets this signal.
 fn check_cleanup_after(signal: Signal) {
     let folder = tempfile::tempdir().unwrap();
-    let entries = || std::fs::read_dir(folder.path()).unwrap().count();
-    // `nohup` may have started the tests, and a process inherits the signals that are ignored.
+    let count_files = || std::fs::read_dir(folder.path()).unwrap().count();
+    // If `nohup` has started the tests, the CLI would inherit that these signals are ignored. `env` resets them.
     let mut quorate = Command::new("env");
     quorate.args(["--default-signal=HUP,QUIT", QUORATE]);
     quorate.env("TMPDIR", folder.path()).current_dir(folder.path());
     let dev = start_with(quorate, 1, &[]);
-    assert_eq!(entries(), 1);
+    assert_eq!(count_files(), 1);
     assert_eq!(dev.stop(signal), Some(0));
-    assert_eq!(entries(), 0);
+    assert_eq!(count_files(), 0);
 }
 
 #[test]
@@ -254,31 +261,33 @@ fn empty_variables_count_as_unset() {
 fn deploy_refuses_a_module_that_cannot_read_the_data() {
     let dev = start(1);
     let directory = tempfile::tempdir().unwrap();
-    // Deploys a version of tally that can decode only values of this size.
+    // Deploys the test module tally (version 1, state version 1), which counts names. This build of it can decode only
+    // stored values of `value_bytes` bytes.
     let deploy = |value_bytes, flags: &[&str]| {
         let file = directory.path().join("tally.wasm");
         let module = Tally { value_bytes: Some(value_bytes), ..Tally::new(1, 1) };
         std::fs::write(&file, module.wasm()).unwrap();
         dev.run(&[&["module", "deploy", file.to_str().unwrap()], flags].concat())
     };
-    let active = || dev.json(&["module", "list"])["active"].clone();
+    let active_hash = || dev.json(&["module", "list"])["active"].clone();
 
-    // Store a value, which has 8 bytes.
+    // Let tally count the name `a`. It stores the count in 8 bytes.
     assert!(deploy(8, &[]).status.success());
     dev.json(&["call", "--hex", "61"]);
-    let readable = active();
+    let good_hash = active_hash();
 
     // A module that expects 16 bytes is refused, and the old one stays active.
     let refused = deploy(16, &[]);
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert!(errors.starts_with("error[module-data-unreadable]"), "{errors}");
     assert!(errors.contains("malformed state in \"counts\""), "{errors}");
-    assert_eq!((refused.status.code(), active()), (Some(6), readable.clone()));
+    assert_eq!(refused.status.code(), Some(6));
+    assert_eq!(active_hash(), good_hash);
 
     // The operator can skip the check.
     assert!(deploy(16, &["--skip-data-check"]).status.success());
-    assert_ne!(active(), readable);
-    // A dry run of the active module checks the present data.
+    assert_ne!(active_hash(), good_hash);
+    // A dry run of the active module checks the current data.
     let checked = deploy(16, &["--dry-run"]);
     let errors = String::from_utf8(checked.stderr).unwrap();
     assert!(errors.contains("the data does not fit the active module"), "{errors}");

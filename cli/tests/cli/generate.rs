@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-/// Runs `quorate generate` for a shipped module.
+/// Runs `quorate generate` for a module in `modules/prebuilt/`.
 pub(crate) fn generate(language: &str, module: &str, flags: &[&str]) -> Output {
     let module = format!("{}/../modules/prebuilt/{module}.wasm", env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -28,7 +28,7 @@ fn check_accepts_only_the_client_of_the_module() {
     for language in ["ts", "py"] {
         for module in ["counter", "kv", "work-queue"] {
             let check = || generate(language, module, &["--out", out, "--check"]);
-            // The file is missing, or has the previous client.
+            // At first the file is missing. Later it has the client from the previous round of the loop.
             let outdated = check();
             assert_eq!(outdated.status.code(), Some(1));
             assert!(text(outdated.stderr).starts_with("error[client-outdated]"));
@@ -44,6 +44,7 @@ fn warning_names_the_wide_integers_and_the_flag_for_bigint() {
         let output = generate("ts", "work-queue", flags);
         [output.stdout, output.stderr].map(text)
     };
+    // Job ids have 64 bits, which a JavaScript `number` cannot hold. `--exact` makes them `bigint`.
     let [client, warning] = run(&[]);
     assert!(client.contains("done(args: { job: number;"));
     assert!(warning.contains("--exact") && warning.contains("Command.done.job"), "{warning}");
@@ -57,6 +58,8 @@ fn file_with_dates_keeps_them() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("client.ts");
     let out = file.to_str().unwrap();
+    // The first line of a client names the flag that it was generated with. Once the file has `--dates` (timestamps as
+    // date objects), a later `--exact` keeps that.
     for (flag, heading) in
         [("--exact", "--exact`"), ("--dates", "--dates`"), ("--exact", "--dates`")]
     {

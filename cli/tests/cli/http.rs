@@ -1,4 +1,4 @@
-//! Runs the commands of docs/call/http.md.
+//! Runs the shell commands of docs/call/http.md against `quorate dev`, and compares their output with the page.
 
 use std::fs;
 use std::path::Path;
@@ -14,6 +14,7 @@ struct Example {
     output: Vec<String>,
 }
 
+/// Finds the examples in the `console` blocks of a Markdown page. A command begins with `$ `.
 fn examples(document: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
     let mut is_console = false;
@@ -29,17 +30,17 @@ fn examples(document: &str) -> Vec<Example> {
     examples
 }
 
-/// Returns the first lines that a command prints. A stream has no end.
+/// Returns the first `count` lines that a command prints. Does not wait for its end, because a stream never ends.
 fn first_lines(command: &str, count: usize) -> Vec<String> {
     let mut shell = Command::new("sh");
-    // `exec` makes the kill reach curl.
+    // Dropping `_shell` kills it. With `exec`, that kills curl itself.
     let command =
         if command.contains('|') { command.to_owned() } else { format!("exec {command}") };
     let (_shell, lines) = Process::with_output(shell.args(["-c", &command]).stderr(Stdio::null()));
     lines.take(count).map(Result::unwrap).collect()
 }
 
-/// Replaces the random part of an event's id.
+/// In the `id:` line of a server-sent event, replaces the session and its secret with the placeholders of the page.
 fn without_secret(line: &str) -> String {
     match line.strip_prefix("id: ").and_then(|id| id.rsplit_once('.')) {
         Some((_, number)) => format!("id: SESSION.SECRET.{number}"),
@@ -51,6 +52,7 @@ fn without_secret(line: &str) -> String {
 fn commands_of_the_documentation_work() {
     let dev = crate::dev::start(3);
     let port = dev.port;
+    // `quorate dev` serves HTTP 50 ports above its client port.
     let address = format!("localhost:{}", port + 50);
     assert_eq!(dev.lines[0], format!("http   http://127.0.0.1:{}", port + 50));
 

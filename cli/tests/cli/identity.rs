@@ -2,6 +2,10 @@
 //!
 //! No cluster runs. Most tests start with the directory `prod`, which has the identities for two nodes. Some also
 //! test how `config check` and `snapshot restore` report bad files.
+//!
+//! An *identity* is a directory with the keys of one node, operator or client. The file `clients` lists the public keys
+//! that a node admits. A *seat* is a numbered position in a cluster, which a configuration can name instead of a node
+//! id.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,8 +34,8 @@ fn new_cluster() -> TempDir {
     folder
 }
 
-/// Returns all files in `folder`, with their text. Checks that only the owner can read them.
-fn files(folder: &Path) -> BTreeMap<String, String> {
+/// Returns the text of every file below `folder`, by its relative path. Checks that only the owner can read them.
+fn read_private_files(folder: &Path) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -39,9 +43,9 @@ fn files(folder: &Path) -> BTreeMap<String, String> {
         let mode = path.metadata().unwrap().permissions().mode() & 0o777;
         if path.is_dir() {
             assert_eq!(mode, 0o700, "{name}");
-            files.extend(
-                self::files(&path).into_iter().map(|(file, text)| (format!("{name}/{file}"), text)),
-            );
+            for (file, text) in read_private_files(&path) {
+                files.insert(format!("{name}/{file}"), text);
+            }
         } else {
             assert_eq!(mode, 0o600, "{name}");
             files.insert(name, fs::read_to_string(path).unwrap());
@@ -50,7 +54,7 @@ fn files(folder: &Path) -> BTreeMap<String, String> {
     files
 }
 
-/// Returns the names and rights in a file `clients`, without the keys.
+/// Returns the name and the rights from each line `NAME PUBLIC-KEY RIGHTS` of a file `clients`.
 fn rights(clients: &str) -> Vec<(&str, &str)> {
     let lines = clients.lines().filter(|line| !line.starts_with('#'));
     lines.map(|line| (line.split(' ').next().unwrap(), line.rsplit(' ').next().unwrap())).collect()
@@ -60,6 +64,7 @@ fn rights(clients: &str) -> Vec<(&str, &str)> {
 fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);
+    // The directory of this second cluster is called `seats`.
     run("identity new seats --node 10.0.0.1 --node db.example --seats 3").unwrap();
     run("identity seat seats 4 --host 10.0.0.4").unwrap();
     run("identity renew seats").unwrap();
@@ -67,7 +72,7 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     // After the renewal, the configuration of a seat is still valid. Unlike a node's, it waits for `cluster form`.
     let check = |seat| run(&format!("config check --config seats/seat-{seat}/quorate.toml"));
     assert_eq!(check(2).unwrap(), "ok: seat 2\n");
-    let files = files(folder.path());
+    let files = read_private_files(folder.path());
     assert!(files["seats/seat-1/quorate.toml"].contains("form = false"));
     assert!(!files["prod/node-1/quorate.toml"].contains("form = false"));
     assert!(files.contains_key("seats/seat-3/tls.key"));
@@ -87,17 +92,18 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
 fn each_identity_has_the_files_that_it_needs() {
     let folder = new_cluster();
     quorate(folder.path(), "identity client prod billing --query-only").unwrap();
-    let files = files(&folder.path().join("prod"));
+    let files = read_private_files(&folder.path().join("prod"));
     let names: Vec<&str> = files.keys().map(String::as_str).collect();
+    let top_level = ["ca.crt", "ca.key", "clients", "cluster.pub", "curve.key"];
     let node = ["ca.crt", "clients", "curve.key", "quorate.toml", "tls.crt", "tls.key"];
-    let mut expected =
-        ["ca.crt", "ca.key", "clients", "cluster.pub", "curve.key"].map(str::to_owned).to_vec();
-    expected
-        .extend(["node-1", "node-2"].iter().flat_map(|id| node.map(|name| format!("{id}/{name}"))));
     let operator = ["ca.crt", "cluster.pub", "curve.key", "tls.crt", "tls.key", "token"];
+    let client = ["billing/cluster.pub", "billing/curve.key", "billing/token"];
+    let mut expected = top_level.map(str::to_owned).to_vec();
+    for id in ["node-1", "node-2"] {
+        expected.extend(node.map(|name| format!("{id}/{name}")));
+    }
     expected.extend(operator.map(|name| format!("admin/{name}")));
-    expected
-        .extend(["billing/cluster.pub", "billing/curve.key", "billing/token"].map(str::to_owned));
+    expected.extend(client.map(str::to_owned));
     expected.sort();
     assert_eq!(names, expected);
     quorate(folder.path(), "config check --config prod/node-2/quorate.toml").unwrap();
@@ -111,19 +117,20 @@ fn keys_are_never_replaced() {
     let folder = new_cluster();
     quorate(folder.path(), "identity client prod billing").unwrap();
     quorate(folder.path(), "identity remove prod billing").unwrap();
-    let before = files(folder.path());
+    let before = read_private_files(folder.path());
     for arguments in [
         "identity new prod --node 10.0.0.1",
         "identity client prod admin",
         "identity operator prod admin",
-        // Somebody may still have the keys of this client.
+        // This client was removed, but somebody may still have its keys.
         "identity client prod billing",
+        // The directory of this client would replace the file `clients`.
         "identity client prod clients",
     ] {
         let error = quorate(folder.path(), arguments).unwrap_err();
         assert!(error.starts_with("error[identity-exists]: "), "{arguments}: {error}");
     }
-    assert_eq!(files(folder.path()), before);
+    assert_eq!(read_private_files(folder.path()), before);
 }
 
 #[test]
@@ -145,6 +152,7 @@ fn removed_client_is_in_no_list() {
 #[test]
 fn last_administrator_is_removed_with_a_warning() {
     let folder = new_cluster();
+    // Removes an operator, and returns the warnings.
     let remove = |name| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["identity", "remove", "prod", name]).current_dir(&folder);
@@ -166,6 +174,7 @@ fn nodes_can_have_the_ids_of_an_existing_cluster() {
     let twice = quorate(folder.path(), "identity new prod --node a --node 1=b").unwrap_err();
     assert!(twice.contains("two nodes have the id 1"), "{twice}");
     quorate(folder.path(), "identity new prod --node 5=a --node 8=b --node c").unwrap();
+    // The node without an id gets the next one after 8.
     for id in [5, 8, 9] {
         let check = format!("config check --config prod/node-{id}/quorate.toml");
         assert_eq!(quorate(folder.path(), &check).unwrap(), format!("ok: node {id}\n"));
@@ -195,6 +204,8 @@ fn config_check_finds_what_a_start_would_find() {
 #[test]
 fn config_check_warns_of_a_setting_without_an_effect() {
     let folder = tempfile::tempdir().unwrap();
+    // `plain-clients` has an effect only in a cluster with an identity. The lines of the configuration file `c` end
+    // with a bare carriage return, which must be accepted too.
     fs::write(folder.path().join("c"), "[security]\rplain-clients = true\r").unwrap();
     let json = quorate(folder.path(), "config check --config c -o json").unwrap();
     assert!(json.starts_with(r#"{"ok":true,"warnings":["security.plain-clients has no"#), "{json}");
@@ -206,7 +217,9 @@ fn restore_names_what_it_got_instead_of_a_snapshot() {
     let config = "[node]\ndata-dir = 'data'\n[listen]\nclient = 'tcp://127.0.0.1:0'\n\
                   raft = 'tcp://127.0.0.1:0'\nadmin = '127.0.0.1:0'\n";
     fs::write(folder.path().join("c"), config).unwrap();
+    // The first bytes of a gzip file.
     fs::write(folder.path().join("s.gz"), b"\x1f\x8b\x08\0").unwrap();
+    // `c` is the configuration file, and `-` is standard input, which is empty.
     for (file, expected) in
         [("s.gz", "compressed with gzip"), ("c", "not a snapshot"), ("-", "input: it is empty")]
     {
@@ -226,7 +239,8 @@ fn expired_certificate_of_an_operator_is_named() {
     let key =
         |file| rcgen::KeyPair::from_pem(&fs::read_to_string(prod.join(file)).unwrap()).unwrap();
 
-    // Give the operator a certificate that expired in 2020.
+    // Give the operator a certificate that expired in 2020, signed by the cluster's authority. The name
+    // `admin.admin` is the operator `admin` with the role of an administrator.
     let mut authority = rcgen::CertificateParams::default();
     authority.distinguished_name.push(rcgen::DnType::CommonName, "Quorate cluster");
     let mut params = rcgen::CertificateParams::new(["admin.admin".to_owned()]).unwrap();
@@ -244,6 +258,7 @@ fn expired_certificate_of_an_operator_is_named() {
 #[test]
 fn command_that_cannot_finish_changes_no_file() {
     // Each case damages a file that the command needs: it replaces the text, or with `None` deletes the file.
+    // A file of 20 MiB is too long to be read.
     for (command, file, text) in [
         ("identity renew prod", "bob/tls.key", None),
         ("identity renew prod", "node-2/tls.crt", Some("no certificate".to_owned())),
@@ -260,9 +275,9 @@ fn command_that_cannot_finish_changes_no_file() {
             Some(text) => fs::write(&path, text).unwrap(),
             None => fs::remove_file(&path).unwrap(),
         }
-        let before = files(&prod);
+        let before = read_private_files(&prod);
         let error = quorate(folder.path(), command).unwrap_err();
         assert!(error.contains(file), "{command}: {error}");
-        assert!(files(&prod) == before, "{command} has changed files");
+        assert!(read_private_files(&prod) == before, "{command} has changed files");
     }
 }

@@ -1,8 +1,8 @@
 //! Tests `quorate module update-sdk`, without a cluster.
 //!
 //! `quorate new` copies the library for modules into the directory `sdk/` of a project, and `update-sdk` replaces
-//! that copy with the CLI's own version. The project of these tests is called `mine`. The tests of releases also
-//! build their projects after the update.
+//! that copy with the CLI's own version. The project of these tests is called `mine`. These tests build nothing: the
+//! tests of old releases build their projects after an update.
 
 use std::fs;
 use std::path::Path;

@@ -29,10 +29,12 @@ struct Expected {
 }
 
 impl Expected {
+    /// The import succeeds, prints `message`, and leaves the counter at `counter`.
     fn success(message: &'static str, counter: u64) -> Self {
         Self { exit_code: 0, message, counter }
     }
 
+    /// Like [`Self::success`], for an import that ends with a usage error.
     fn bad_input(message: &'static str, counter: u64) -> Self {
         Self { exit_code: 2, message, counter }
     }
@@ -95,7 +97,8 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
     import.check("{\"add\":1}\n{\"add\":", &[], Expected::bad_input("line 2 of", 0));
     import.check(&adding(&[1, 1]), &[], Expected::success("applied 2 commands", 2));
 
-    // The idempotency keys alone recognise the file, also after a Windows editor has saved it.
+    // Even without the journal, the idempotency keys prevent a second import. They stay the same if a Windows editor
+    // saves the file with a byte order mark, a comment and other line ends.
     fs::remove_dir_all(import.journals()).unwrap();
     let saved = format!("\u{feff}# Two\n\n{}", adding(&[1, 1])).replace('\n', "\r\n");
     import.check(&saved, &[], Expected::success("applied 0 commands, and skipped 2", 2));
@@ -117,7 +120,8 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
         Expected::success("applied 2 commands", 1123),
     );
 
-    // A restored cluster has the same activations, but finds the journal under another id.
+    // A cluster that was restored from a backup has the same history of modules, but a new id. So the CLI finds the
+    // journal of the import only under another cluster's name. Renaming the journal imitates that.
     let journal = fs::read_dir(import.journals()).unwrap().next().unwrap().unwrap().path();
     fs::rename(&journal, journal.with_extension("other.json")).unwrap();
     import.check(&adding(&[1, 1, 10]), &[], Expected::bad_input("was restored", 1123));
@@ -126,7 +130,7 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
 #[test]
 fn longer_pipe_is_not_taken_for_a_finished_one() {
     let import = Import::new();
-    // Imports from standard input. Returns the exit code and the counter.
+    // Imports from standard input. Returns the exit code (2 for bad input), and the counter afterwards.
     let pipe = |numbers: &[i64], flags: &[&str]| {
         let mut call = Command::new(QUORATE);
         call.args(["call", "--endpoints", &import.dev.endpoint, "--lines", "-"]).args(flags);

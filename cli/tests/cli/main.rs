@@ -1,4 +1,4 @@
-//! Tests that run `quorate`. They are one executable, because each one costs a link.
+//! Tests that run `quorate`. They share one executable, because each further executable would have to be linked.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,10 +1,13 @@
-//! Messages, errors and exit codes that need no cluster.
+//! Tests what the CLI prints when it needs no cluster: help, errors and exit codes.
+//!
+//! Most tests compare a transcript with a file in `snapshots/`. Exit code 2 is a usage error, 3 an unreachable cluster,
+//! and 78 a problem that an operator must fix.
 
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Runs `quorate` in `directory`. Returns the arguments, both outputs and the exit code.
+/// Runs `quorate` in `directory`. Returns a transcript with the arguments, both outputs and the exit code.
 fn run_in(directory: &Path, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(arguments)
@@ -51,6 +54,7 @@ fn version() {
     );
 }
 
+/// The id of a session that does not exist.
 const SESSION: &str = "0b1c2d3e-4f50-4162-8374-8596a7b8c9da";
 
 #[test]
@@ -152,6 +156,7 @@ fn refused_configuration_touches_no_data_directory() {
 fn default_configuration_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let shown = run(&["config", "default"]);
+    // Take the output from the transcript: it is between the command line and the exit code.
     let body = shown.split_once('\n').unwrap().1.split_once("--- exit 0").unwrap().0;
     std::fs::write(directory.path().join("default.toml"), body).unwrap();
     let checked = run_in(directory.path(), &["config", "check", "--config", "default.toml"]);
@@ -175,6 +180,7 @@ fn admission_rules_are_explained() {
 
 #[test]
 fn closed_port_is_reported_as_unreachable() {
+    // The listener is dropped at once, so the port is closed.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let endpoint = format!("tcp://127.0.0.1:{port}");
     for command in [

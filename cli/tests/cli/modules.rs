@@ -1,4 +1,7 @@
-//! `quorate module check`, `inspect` and `build`, without compiling a module.
+//! Tests `quorate module check`, `inspect`, `build` and `run`, without compiling any Rust.
+//!
+//! The modules are prebuilt, or written here in WebAssembly text. A module is *admitted* if it passes the checks of a
+//! node. Exit code 1 is a refusal, 2 a usage error, and 6 a rejected module.
 
 use std::fs;
 use std::io::Write as _;
@@ -71,9 +74,19 @@ fn missing_file_is_a_usage_error() {
     }
 }
 
-/// Builds a module with the required exports, and with `init` as the body of `quorate_init`.
+/// Builds a module with the required exports. `init` is the body of `quorate_init`, and `imports` has further imports.
+///
+/// An export returns where its outcome is in the memory, as `address << 32 | length`. The memory has:
+///
+/// | address | bytes | content |
+/// |---|---|---|
+/// | 16 | 1 | the outcome "success", so `0x10_00000001` returns it |
+/// | 17 | 12 | the outcome "error 7: no room", so `0x11_0000000c` returns it |
+/// | 64 | 13 | the message "out of cheese", for `abort` |
+/// | 77 | 10 | the file name "src/lib.rs", for `abort` |
 fn module(init: &str, imports: &str) -> Vec<u8> {
     let manifest = r#"{"name":"test","version":"0.1.0","abi":1,"state-version":3,"codec":"raw"}"#;
+    // Escape the quotes, because the manifest becomes a string in WebAssembly text.
     let manifest = manifest.replace('"', "\\\"");
     let text = format!(
         "(module
@@ -95,6 +108,7 @@ fn module(init: &str, imports: &str) -> Vec<u8> {
 #[test]
 fn check_reports_fuel_and_keys_of_init() {
     let folder = tempfile::tempdir().unwrap();
+    // Returns code that stores a value of 4 bytes. Its key is the one byte at the address `key`.
     let put =
         |key| format!("(call $put (i32.const {key}) (i32.const 1) (i32.const 16) (i32.const 4))");
     // Writes two keys, then returns success.
@@ -105,7 +119,8 @@ fn check_reports_fuel_and_keys_of_init() {
     let report = json(&stdout);
     assert_eq!(report["init-keys"], 2);
     assert_eq!(report["state-version"], 3);
-    // Each put costs 1000, and 1 for each of its 5 bytes. The rest is for instructions.
+    // Each of the two puts costs 1000 fuel, and 1 for each of the 5 bytes of its key and value. Instructions cost the
+    // rest.
     let fuel = report["init-fuel"].as_u64().unwrap();
     assert!((2010..2100).contains(&fuel), "{fuel}");
 }
@@ -113,6 +128,7 @@ fn check_reports_fuel_and_keys_of_init() {
 #[test]
 fn failed_init_is_reported_with_its_message() {
     let folder = tempfile::tempdir().unwrap();
+    // The arguments are the address and length of the message, those of the file name, and the line.
     let abort = "(call $abort (i32.const 64) (i32.const 13) (i32.const 77) (i32.const 10) (i32.const 7)) unreachable";
     for (init, message) in [
         (abort, "a.wasm: quorate_init trapped: panicked (panicked at src/lib.rs:7: out of cheese)"),
@@ -130,6 +146,7 @@ fn failed_init_is_reported_with_its_message() {
 #[test]
 fn inspect_shows_the_broken_rule() {
     let folder = tempfile::tempdir().unwrap();
+    // A module must be deterministic, so it may not import a clock.
     let clock = "(import \"wasi_snapshot_preview1\" \"clock_time_get\" (func (param i32 i64 i32) (result i32)))";
     fs::write(folder.path().join("a.wasm"), module("(i64.const 0)", clock)).unwrap();
     let (code, stdout, _) = quorate(folder.path(), &["module", "inspect", "a.wasm", "-o", "json"]);
@@ -141,6 +158,7 @@ fn inspect_shows_the_broken_rule() {
     });
     assert!(report["imports"].as_array().unwrap().contains(&import), "{report}");
     assert_eq!(report["manifest"]["state-version"], 3);
+    // 16 pages of 64 KiB.
     assert_eq!(report["memory-bytes-max"], 1 << 20);
     assert_eq!(report["functions"], 4);
 
@@ -173,8 +191,10 @@ fn build_explains_a_directory_without_a_module() {
     );
 }
 
-/// An environment whose rustc cannot build modules, with a crate to build. Scripts replace the
-/// programs that download a compiler.
+/// An environment whose rustc cannot build modules, with the crate `mine` to build.
+///
+/// The CLI then tries to get a compiler: first with `rustup`, and then from Debian's packages, with `apt-get` and
+/// `dpkg-deb`. The tests replace these programs with scripts, so nothing is downloaded.
 struct WithoutCompiler {
     folder: tempfile::TempDir,
 }
@@ -186,9 +206,9 @@ impl WithoutCompiler {
         assert_eq!(code, 0);
         let environment = Self { folder };
         fs::create_dir(environment.path("bin")).unwrap();
-        // Like the rustc that rustup installs, it finds the real compiler.
+        // This rustc names an empty sysroot, which lacks the target for modules. Other calls go to the real compiler.
         let shim = "case \"$*\" in *sysroot*) echo $SYSROOT;; *) PATH=$REAL_PATH; exec rustc \"$@\";; esac";
-        environment.program("rustc", shim);
+        environment.install_script("rustc", shim);
         environment
     }
 
@@ -196,14 +216,15 @@ impl WithoutCompiler {
         self.folder.path().join(name)
     }
 
-    fn program(&self, name: &str, script: &str) {
+    /// Installs a shell script as the program `name`, first on the `PATH`.
+    fn install_script(&self, name: &str, script: &str) {
         let file = self.path("bin").join(name);
         fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
         let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(&file, executable).unwrap();
     }
 
-    /// Adds a linker like that of a real rustc.
+    /// Adds an empty `rust-lld` to the sysroot, where a real rustc has its linker.
     fn add_linker(&self) {
         let version = Command::new("rustc").arg("-vV").output().unwrap().stdout;
         let version = String::from_utf8(version).unwrap();
@@ -255,9 +276,10 @@ fn offline_build_without_a_compiler_gives_advice() {
 fn compiler_is_installed_once_by_rustup_or_from_debian() {
     let environment = WithoutCompiler::new();
     environment.add_linker();
-    environment.program("rustup", "echo rustup >> \"$SYSROOT/asked\"; exit 1");
-    environment.program("apt-get", "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; exit 1");
-    let asked = || fs::read_to_string(environment.path("sysroot/asked")).unwrap();
+    // The scripts record their calls in the file `asked`.
+    environment.install_script("rustup", "echo rustup >> \"$SYSROOT/asked\"; exit 1");
+    environment.install_script("apt-get", "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; exit 1");
+    let recorded_calls = || fs::read_to_string(environment.path("sysroot/asked")).unwrap();
     let installed = environment.path("cache/quorate/guest-toolchain");
 
     // Both downloads fail. No incomplete compiler stays.
@@ -268,13 +290,16 @@ fn compiler_is_installed_once_by_rustup_or_from_debian() {
     let second = format!("setting up Debian's rustc-web in {}: ", installed.display());
     assert!(stderr.contains(&second), "{stderr}");
     assert!(stderr.contains("error[toolchain-missing]: "), "{stderr}");
-    assert_eq!(asked(), "rustup\napt-get download\napt-get update\n");
+    assert_eq!(recorded_calls(), "rustup\napt-get download\napt-get update\n");
     assert!(!installed.exists());
 
-    // The packages arrive. Their rustc is a script that fails.
-    environment
-        .program("apt-get", "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; touch one.deb two.deb");
-    environment.program(
+    // Now `apt-get` delivers packages, and `dpkg-deb` unpacks a rustc into the directory `$3`. That rustc is a script
+    // that prints "set up" and fails, which proves that the build has used it.
+    environment.install_script(
+        "apt-get",
+        "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; touch one.deb two.deb",
+    );
+    environment.install_script(
         "dpkg-deb",
         "mkdir -p \"$3/usr/bin\"; printf '#!/bin/sh\\necho set up >&2; exit 1\\n' > \"$3/usr/bin/rustc\"; \
          chmod +x \"$3/usr/bin/rustc\"",
@@ -287,17 +312,19 @@ fn compiler_is_installed_once_by_rustup_or_from_debian() {
     assert!(!environment.path("cache/quorate/guest-toolchain.incoming").exists());
 
     // The installed compiler is used again. This needs no network.
-    let before = asked();
+    let before = recorded_calls();
     let (_, stderr) = environment.build(&["--offline"]);
     assert!(stderr.contains("error[build-failed]: "), "{stderr}");
-    assert_eq!(asked(), before);
+    assert_eq!(recorded_calls(), before);
 }
 
 #[test]
 fn kernel_kills_the_compiler_first_if_memory_runs_out() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    // `quorate compile` is the child process in which a node compiles a module. It raises its OOM score before it
+    // reads.
     let mut compiler = command.arg("compile").stdin(Stdio::piped()).spawn().unwrap();
-    // This is more than a pipe holds, so the compiler has begun to read when the call returns.
+    // 2 MiB is more than a pipe holds, so the compiler has begun to read when the call returns.
     let written = compiler.stdin.as_mut().unwrap().write_all(&vec![0; 2 << 20]);
     let score = fs::read_to_string(format!("/proc/{}/oom_score_adj", compiler.id()));
     compiler.kill().unwrap();
@@ -308,6 +335,8 @@ fn kernel_kills_the_compiler_first_if_memory_runs_out() {
 
 #[test]
 fn program_controls_simulations_line_by_line() {
+    // Each step has a line of input, and the start of its answer. `sim` numbers the simulations. Payloads are JSON
+    // within a string. The error code 4294901761 (0xffff0001) means a malformed payload.
     let steps = [
         (r#"{"sim":1,"step":"start","time":5}"#, r#"{"ok":null,"time":50"#),
         (r#"{"sim":2,"step":"start"}"#, r#"{"ok":null"#),

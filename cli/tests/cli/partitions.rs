@@ -4,6 +4,8 @@
 //! name of the service, the partition's number, and the number of partitions. Clients choose the partition by the
 //! key of a call. The module in `partitions.wat` answers every call with the number of commands that its partition
 //! has run, which shows where a call went.
+//!
+//! Exit codes: 1 is a refusal, 2 a usage error, 5 an unhealthy service, 6 a rejected module, and 130 Ctrl-C.
 
 use std::fs;
 use std::process::Command;
@@ -23,23 +25,26 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// A key of partition 1, and a key of partition 2.
 const KEYS: [&str; 2] = ["alice", "carol"];
 
-/// Returns a version of the module in `partitions.wat`, with a schema and a manifest. `key` is the field that
-/// `deposit` is routed by.
+/// Returns a version of the module in `partitions.wat`, with a schema and a manifest. `key` is the field by which
+/// `deposit` is routed. So `module(2, 1, "account")` is version 2, with state version 1.
+///
+/// A higher state version makes a deployment run the module's migration, which fails if the partition has run exactly
+/// one command.
 fn module(version: u32, state_version: u32, key: &str) -> Vec<u8> {
     // Returns the schema of a command or query. `x-key` lists the fields of its partition key.
-    let function = |name: &str, key: Value| {
+    let call_schema = |name: &str, key: Value| {
         let fields = json!({ "account": { "type": "string" }, "memo": { "type": "string" } });
         let fields = json!({ "type": "object", "properties": fields, "required": ["account"] });
         json!({ "type": "object", "properties": { name: fields }, "required": [name], "x-key": key })
     };
-    let mut commands = vec![function("deposit", json!([key]))];
+    let mut commands = vec![call_schema("deposit", json!([key]))];
     // A worker reports on its job with these commands.
-    commands.extend(["done", "failed", "renew"].map(|name| function(name, Value::Null)));
+    commands.extend(["done", "failed", "renew"].map(|name| call_schema(name, Value::Null)));
     let version = format!("{version}.0.0");
     let schema = json!({
         "name": "bank", "version": version, "response": true, "answer": true, "request": true,
         "command": { "oneOf": commands },
-        "query": { "oneOf": [function("balance", json!(["account"])), { "const": "total" }] },
+        "query": { "oneOf": [call_schema("balance", json!(["account"])), { "const": "total" }] },
         "messages": { "credit": true },
     });
 
@@ -67,7 +72,7 @@ impl Service {
         let clusters = [(); 2].map(|()| start_with(Command::new(QUORATE), 1, flags));
         let service = Self { clusters, directory: TempDir::new().unwrap() };
         service.write("v1.wasm", module(1, 1, "account"));
-        service.list(&[0, 1]);
+        service.list_as_partitions(&[0, 1]);
         service
     }
 
@@ -77,10 +82,10 @@ impl Service {
     }
 
     /// Writes `services.toml`. The clusters at these indexes become partitions 1, 2 and so on.
-    fn list(&self, indexes: &[usize]) {
+    fn list_as_partitions(&self, indexes: &[usize]) {
         let table = |&index: &usize| {
             let endpoint = &self.clusters[index].endpoint;
-            let identity = match self.operator(index) {
+            let identity = match self.operator_identity(index) {
                 Some(path) => format!("identity = '{path}'\n"),
                 None => String::new(),
             };
@@ -90,7 +95,7 @@ impl Service {
     }
 
     /// Returns the path of the operator's identity, which a secure cluster prints at its start.
-    fn operator(&self, index: usize) -> Option<&str> {
+    fn operator_identity(&self, index: usize) -> Option<&str> {
         self.clusters[index]
             .lines
             .iter()
@@ -115,7 +120,7 @@ impl Service {
 
     /// Returns the number of commands that each partition has run.
     #[track_caller]
-    fn counts(&self) -> Vec<u64> {
+    fn command_counts(&self) -> Vec<u64> {
         let output =
             quorate_tests::succeed(&mut self.command("query total --all-partitions -o json"));
         let output: Value = serde_json::from_str(&output).unwrap();
@@ -124,7 +129,7 @@ impl Service {
     }
 
     /// Returns the hash of the active module of each cluster.
-    fn active(&self) -> [Value; 2] {
+    fn active_hashes(&self) -> [Value; 2] {
         self.clusters.each_ref().map(|cluster| cluster.json(&["module", "list"])["active"].clone())
     }
 }
@@ -138,22 +143,24 @@ fn deposits(keys: &[&str]) -> String {
 #[ignore = "soak"]
 fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     let bank = Service::start(&[]);
-    let before = bank.active();
+    let before = bank.active_hashes();
     assert!(before[0].is_string());
     let first = &bank.clusters[0].endpoint;
     let second = &bank.clusters[1].endpoint;
 
-    // One cluster under two addresses is refused. Neither this attempt nor a dry run changes anything.
+    // One cluster under two addresses is refused: `127.1` is short for `127.0.0.1`. Neither this attempt nor a dry run
+    // changes anything.
     let twice = [first.clone(), first.replace("127.0.0.1", "127.1")];
     let twice =
         twice.map(|endpoint| format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n"));
     bank.write("services.toml", twice.concat());
     bank.check("module deploy v1.wasm", 1, "partitions 1 and 2 are the same cluster");
-    bank.list(&[0, 1]);
+    bank.list_as_partitions(&[0, 1]);
     bank.check("module deploy v1.wasm --dry-run", 0, "partition 2\n");
-    assert_eq!(bank.active(), before);
+    assert_eq!(bank.active_hashes(), before);
 
-    // Imitate a deployment that was interrupted: partition 2 runs the module, but has no place yet.
+    // Imitate a deployment that was interrupted: partition 2 runs the module, but has no place yet. `Dev::json` reaches
+    // its cluster directly, without `--service`, so that deployment gives it no place.
     bank.check("module deploy v1.wasm --partition 1", 0, "is active since");
     bank.clusters[1].json(&[
         "module",
@@ -168,7 +175,7 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     }
     bank.check("call deposit account=carol", 0, "1\n");
 
-    // A cluster refuses a client that expects another service.
+    // A cluster refuses a client that expects a different service.
     let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
     bank.write("renamed.toml", listed.replace("services.bank", "services.staging"));
     let mut call = Command::new(QUORATE);
@@ -176,8 +183,8 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     let refused = call.current_dir(bank.directory.path()).output().unwrap().stderr;
     assert!(String::from_utf8(refused).unwrap().contains("belongs to bank, not to staging"));
 
-    // Partition 2 has run one command, so its migration fails. A module with a different key is refused too.
-    let before = bank.active();
+    // Partition 2 has run exactly one command, so its migration fails. A different partition key is refused too.
+    let before = bank.active_hashes();
     bank.write("migrates.wasm", module(2, 2, "account"));
     bank.check("module deploy migrates.wasm", 6, "error[module-migration-failed]: bank 2 of 2: ");
     bank.write("moves.wasm", module(2, 1, "memo"));
@@ -185,7 +192,7 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
 
     // Every command notices a `services.toml` that swaps the partitions, or lacks one.
     for (wrong, place) in [(&[1, 0][..], " of 2 of bank"), (&[0], "partition 1 of 2 of bank")] {
-        bank.list(wrong);
+        bank.list_as_partitions(wrong);
         bank.check("module deploy migrates.wasm", 1, place);
         bank.check("service list", 5, place);
         for query in ["query total --all-partitions", "query total --all-partitions --stale"] {
@@ -193,14 +200,14 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
         }
     }
 
-    // So does an import that takes partition 2 for the whole service. No module has changed, on either partition.
+    // An import notices if partition 2 is listed as the whole service. After all these refusals, no module has changed.
     bank.write("services.toml", format!("services.bank.endpoints = ['{second}']"));
     bank.write("lines", deposits(&KEYS));
     bank.check("call --lines lines", 1, "error[wrong-place]");
-    assert_eq!(bank.active(), before);
+    assert_eq!(bank.active_hashes(), before);
 
     // After a second command, the migration succeeds. A rollback must name its partition.
-    bank.list(&[0, 1]);
+    bank.list_as_partitions(&[0, 1]);
     bank.check("call deposit account=carol", 0, "2\n");
     bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
     bank.check("module rollback", 2, "--partition");
@@ -232,10 +239,10 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     bank.check("call --lines monday", 0, "applied 2 commands");
     bank.check("snapshot save old.snapshot --partition 2", 0, "old.snapshot");
 
-    // Partition 2 gets the same line from both files.
+    // Partition 2 gets the same line from both files, and must not take the second one for a repeat.
     bank.write("tuesday", deposits(&[KEYS[0], KEYS[0], KEYS[1]]));
     bank.check("call --lines tuesday", 0, "applied 3 commands");
-    assert_eq!(bank.counts(), [3, 2]);
+    assert_eq!(bank.command_counts(), [3, 2]);
 
     // Replace partition 2 with a cluster from the snapshot, which has Monday's line but not Tuesday's.
     let data = bank.directory.path().join("restored");
@@ -245,7 +252,7 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     let settings = Settings { nodes: 1, data: Some(data), ..Settings::default() };
     let restored = Cluster::start_with(settings).await.unwrap();
     bank.clusters[1].endpoint = restored.endpoints().remove(0);
-    bank.list(&[0, 1]);
+    bank.list_as_partitions(&[0, 1]);
 
     // The import notices the restore. With `--from-line`, it sends only the line that was lost.
     bank.check(
@@ -254,7 +261,7 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
         "bank 2 of 2: tuesday was sent to the cluster from which",
     );
     bank.check("call --lines tuesday --from-line 1", 0, "applied 1 commands, and skipped 2");
-    assert_eq!(bank.counts(), [3, 2]);
+    assert_eq!(bank.command_counts(), [3, 2]);
 }
 
 #[test]
@@ -265,14 +272,15 @@ fn cluster_with_data_becomes_no_partition() {
     let file = bank.directory.path().join("v1.wasm");
     bank.clusters[1].json(&["module", "deploy", file.to_str().unwrap()]);
     bank.clusters[1].json(&["call", "deposit", "account=alice"]);
-    let before = bank.active();
+    let before = bank.active_hashes();
     bank.check("module deploy v1.wasm", 1, "bank 2 of 2: the cluster has no place, but data");
-    assert_eq!(bank.active(), before);
+    assert_eq!(bank.active_hashes(), before);
 
     // It can become the only partition.
-    bank.list(&[1]);
+    bank.list_as_partitions(&[1]);
     bank.check("module deploy v1.wasm", 0, "already active");
     let place = bank.clusters[1].json(&["data", "list", "quorate.place"]).to_string();
+    // The stored place is JSON within a string of the output, so its quotes are escaped.
     assert!(place.contains(r#"\"count\":1"#) && place.contains("bank"), "{place}");
 }
 
@@ -284,12 +292,13 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
 
     // Without its certificate, an operator is a client.
     for index in [0, 1] {
-        fs::remove_file(format!("{}/tls.crt", bank.operator(index).unwrap())).unwrap();
+        fs::remove_file(format!("{}/tls.crt", bank.operator_identity(index).unwrap())).unwrap();
     }
     bank.check("module list --partition 1", 1, "is the identity of a client");
 
-    // Calls go to the partition of their key. A query without a key must name one partition, or all.
+    // Without arguments, `call` lists the module's commands.
     bank.check("call", 0, "deposit account=");
+    // Calls go to the partition of their key. A query without a key must name one partition, or all.
     bank.check("call deposit account=alice", 0, "1\n");
     bank.check(r#"call {"deposit":{"account":"alice"}}"#, 0, "2\n");
     bank.check("query balance account=alice", 0, "2\n");
@@ -305,7 +314,7 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("call --lines lines", 0, "applied 3 commands");
     bank.write("lines", deposits(&["carol", "alice", "carol", "carol"]));
     bank.check("call --lines lines", 0, "applied 1 commands, and skipped 3");
-    assert_eq!(bank.counts(), [3, 3]);
+    assert_eq!(bank.command_counts(), [3, 3]);
 
     // One worker serves both partitions, and gets a job from each.
     let (mut worker, lines) = Process::with_output(&mut bank.command("work --capability a=1"));
@@ -318,7 +327,7 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     );
     worker.signal(Signal::INT);
     assert_eq!(worker.wait().unwrap().code(), Some(130));
-    assert_eq!(bank.counts(), [4, 4]);
+    assert_eq!(bank.command_counts(), [4, 4]);
 }
 
 /// Declares the functions of the module, so that the Rust client gets typed methods. Their bodies never run.
@@ -368,14 +377,15 @@ async fn rust_client_calls_and_works_by_key() {
     assert_eq!(bank.partitions()[1].total().await.unwrap().answer, 2);
     bank.close().await.unwrap();
 
-    // A worker runs until it has started two jobs. Its reports add one command to each partition.
-    let (started, mut jobs) = tokio::sync::mpsc::unbounded_channel();
+    // Each partition gives one job to a new session. The worker stops once its handler has announced both jobs on the
+    // channel. It reports each job as done, which adds one command to each partition.
+    let (announce_job, mut started_jobs) = tokio::sync::mpsc::unbounded_channel();
     let worker = Worker::partitioned(2, move |number| builder(number as usize - 1));
     let worker = worker.until(async move {
-        jobs.recv().await;
-        jobs.recv().await;
+        started_jobs.recv().await;
+        started_jobs.recv().await;
     });
-    let handler = move |_, _| std::future::ready(started.send(()).map_err(Into::into));
+    let handler = move |_, _| std::future::ready(announce_job.send(()).map_err(Into::into));
     tokio::spawn(worker.run(&MAILS, handler)).await.unwrap().unwrap();
-    assert_eq!(service.counts(), [2, 3]);
+    assert_eq!(service.command_counts(), [2, 3]);
 }

@@ -1,8 +1,8 @@
 //! Tests the environment variables that configure an archive in S3: credentials, endpoints, proxies and timeouts.
 //!
 //! One fake server on the loopback address plays S3, the AWS services that issue credentials, and an HTTP proxy. It
-//! records the head of each request, which the tests then inspect. A real S3 server is used in
-//! tests/cluster/production/backup.rs.
+//! records the head (request line and headers) of each request, which the tests then inspect. A real S3 server is
+//! used in tests/cluster/production/backup.rs.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -51,9 +51,9 @@ impl Server {
                     let record =
                         |head: &str| recorded.lock().unwrap()[number].push(head.to_owned());
                     // After `CONNECT`, this server also plays the other end of the tunnel, with TLS.
-                    let is_tunnel = serve(&mut stream, &record).await.is_some();
+                    let is_tunnel = serve_until_tunnel(&mut stream, &record).await.is_some();
                     if is_tunnel && let Ok(mut stream) = tls.accept_anyone(stream).await {
-                        serve(&mut stream, &record).await;
+                        serve_until_tunnel(&mut stream, &record).await;
                     }
                 });
             }
@@ -63,8 +63,11 @@ impl Server {
 
     /// Forgets the recorded requests, and configures a bucket from `variables`, a list of `NAME=value`.
     ///
-    /// In a value, `@` stands for the address of this server, `%` for its directory, and `^` for a literal `@`. All
-    /// endpoints default to this server, so that no request goes to another host.
+    /// All endpoints default to this server, so that no request goes to another host. A value can have placeholders:
+    ///
+    /// - `@` is the address of this server: `http://@/sts` becomes `http://127.0.0.1:PORT/sts`.
+    /// - `%` is its directory, as in `%/token`.
+    /// - `^` is a literal `@`: `u:p^@` becomes `u:p@127.0.0.1:PORT`.
     fn bucket(&self, variables: &str) -> Result<S3Bucket, String> {
         self.connections.lock().unwrap().iter_mut().for_each(Vec::clear);
         let with_defaults = format!(
@@ -79,8 +82,8 @@ impl Server {
         S3Bucket::from_variables("bucket/orders", pairs)
     }
 
-    /// Reads an object, and returns the heads of all requests.
-    async fn get(&self, variables: &str) -> Vec<String> {
+    /// Reads the object `a` from a bucket with these variables. Returns the heads of all requests that this has caused.
+    async fn requests_of_get(&self, variables: &str) -> Vec<String> {
         let object = self.bucket(variables).unwrap().get("a").await.unwrap();
         assert_eq!(object.as_deref(), Some(&b"object"[..]));
         self.connections.lock().unwrap().concat()
@@ -90,7 +93,7 @@ impl Server {
 /// Answers requests, and passes the head of each to `record`. Never answers for the object `silent`.
 ///
 /// Returns `Some` when the connection has become a tunnel, and `None` when it has ended.
-async fn serve(
+async fn serve_until_tunnel(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     record: &impl Fn(&str),
 ) -> Option<()> {
@@ -111,7 +114,7 @@ async fn serve(
             return stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.ok();
         }
         if !line.contains("/silent ") {
-            let body = answer(line);
+            let body = response_body(line);
             let response = format!(
                 "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
                 body.len()
@@ -123,7 +126,7 @@ async fn serve(
 }
 
 /// Returns the body of the response to a request line. Each source of credentials issues its own key id.
-fn answer(request: &str) -> String {
+fn response_body(request: &str) -> String {
     let credentials = |id: &str| {
         format!(
             r#"{{"AccessKeyId":"{id}","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}}"#
@@ -141,15 +144,19 @@ fn answer(request: &str) -> String {
         )
     };
     match request {
+        // The service for containers.
         _ if request.contains("/container ") => credentials("container"),
+        // The metadata service of an EC2 instance first names its role, and then has the credentials of that role.
         _ if request.contains("/security-credentials/ ") => "role".to_owned(),
         _ if request.contains("/security-credentials/role ") => credentials("instance"),
+        // STS exchanges the token of a web identity for credentials.
         _ if request.contains("/sts?") => "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
             <Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
             <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
             </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
             .to_owned(),
-        // A listing has two pages. Most of their keys cannot belong to an archive.
+        // The second and the first page of a listing. Only the keys `a`, `r&d` and `'` are valid paths in an archive.
+        // The others have an empty part, a `..` or a control character.
         _ if request.contains("continuation-token=2") => page(&["a", "b//c", "", "r&amp;d", "&#39;"], ""),
         _ if request.contains("list-type") => {
             page(&["../x", "x&#xA;", "x&#13;", "x\ty", "a/"], "<NextContinuationToken>2</NextContinuationToken>")
@@ -181,9 +188,10 @@ async fn credentials_come_from_keys_or_a_role() {
             "container",
             "authorization: from-file",
         ),
+        // Without any other source, the metadata service is asked. Its protocol begins with a request for a token.
         ("AWS_ACCESS_KEY_ID= AWS_SECRET_ACCESS_KEY=", "instance", "put /latest/api/token"),
     ] {
-        let heads = server.get(variables).await;
+        let heads = server.requests_of_get(variables).await;
         assert!(heads[0].contains(first_request), "{variables}: {heads:?}");
         assert!(
             heads.last().unwrap().contains(&format!("credential={id}/")),
@@ -195,7 +203,11 @@ async fn credentials_come_from_keys_or_a_role() {
 #[tokio::test]
 async fn empty_variables_count_as_not_set() {
     let empty = "AWS_ENDPOINT_URL_S3= AWS_SESSION_TOKEN= AWS_REGION= AWS_CA_BUNDLE= http_proxy=";
-    let heads = Server::start().await.get(&format!("{KEYS} {empty} AWS_DEFAULT_REGION=eu")).await;
+    let heads = Server::start()
+        .await
+        .requests_of_get(&format!("{KEYS} {empty} AWS_DEFAULT_REGION=eu"))
+        .await;
+    // The signature names the region. A session token would have a header of its own.
     assert!(heads[0].contains("/eu/s3/") && !heads[0].contains("security-token"), "{heads:?}");
 }
 
@@ -224,31 +236,41 @@ async fn mistake_in_a_variable_is_named() {
 async fn proxy_carries_all_requests_but_those_to_this_host() {
     let server = Server::start().await;
 
-    let password = "proxy-authorization: basic";
+    // The proxy is this server, with the user `u` and the password `p`. They are sent in this header.
+    let password_header = "proxy-authorization: basic";
 
     // Over HTTP, the request for S3 goes to the proxy. The request for credentials goes directly to its service.
     let heads = server
-        .get(&format!("AWS_ENDPOINT_URL=http://{BEHIND_PROXY} HTTP_PROXY=http://u:p^@"))
+        .requests_of_get(&format!("AWS_ENDPOINT_URL=http://{BEHIND_PROXY} HTTP_PROXY=http://u:p^@"))
         .await;
-    assert!(heads[0].starts_with("put /latest/") && !heads[0].contains(password), "{heads:?}");
+    assert!(
+        heads[0].starts_with("put /latest/") && !heads[0].contains(password_header),
+        "{heads:?}"
+    );
     let last = heads.last().unwrap();
     assert!(
-        last.starts_with(&format!("get http://{BEHIND_PROXY}/")) && last.contains(password),
+        last.starts_with(&format!("get http://{BEHIND_PROXY}/")) && last.contains(password_header),
         "{last}"
     );
 
     // Over HTTPS, only `CONNECT` has the proxy's password. The certificate behind the tunnel must be trusted.
     let tunnel = format!("{KEYS} AWS_ENDPOINT_URL=https://{BEHIND_PROXY} https_proxy=u:p^@");
-    let heads = server.get(&format!("{tunnel} AWS_CA_BUNDLE=%/keys/ca.crt")).await;
+    let heads = server.requests_of_get(&format!("{tunnel} AWS_CA_BUNDLE=%/keys/ca.crt")).await;
     assert!(
-        heads[0].starts_with(&format!("connect {BEHIND_PROXY} ")) && heads[0].contains(password)
+        heads[0].starts_with(&format!("connect {BEHIND_PROXY} "))
+            && heads[0].contains(password_header)
     );
-    assert!(heads[1].starts_with("get /bucket/") && !heads[1].contains(password), "{heads:?}");
+    assert!(
+        heads[1].starts_with("get /bucket/") && !heads[1].contains(password_header),
+        "{heads:?}"
+    );
     let untrusted = server.bucket(&tunnel).unwrap().get("a").await.unwrap_err();
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
 
     // `NO_PROXY` bypasses a proxy, which here could not answer.
-    server.get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1")).await;
+    server
+        .requests_of_get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1"))
+        .await;
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 //!
 //! The file `services.toml` gives each cluster a name, with its endpoints and identity. The CLI looks for it in the
 //! working directory and in the user's configuration directory.
+//!
+//! Exit code 2 is a usage error, and 5 means that a cluster is unhealthy.
 
 use std::fs;
 use std::path::Path;
@@ -65,10 +67,11 @@ fn each_name_reaches_its_cluster_with_its_identity() {
     assert!(code == Some(2) && error.contains("both a service and endpoints"), "{error}");
     succeed(quorate(home, "version").env("QUORATE_SERVICE", "nobody"));
 
-    // The list shows the health of both clusters, also to operators with fewer rights.
+    // The list shows the health of both clusters.
     let list = succeed(&mut quorate(home, "service list"));
     assert_eq!(list.matches("healthy").count(), 2, "{list}");
 
+    // It also works with the identity of an operator who has fewer rights. `access add` generates that identity.
     for role in ["viewer", "backup"] {
         let add = format!("--service secure access add {role} --{role} --ca data/keys");
         succeed(&mut quorate(home, &add));
@@ -103,6 +106,7 @@ fn two_addresses_of_one_cluster_are_not_two_partitions() {
     let (code, error) = failure(&mut quorate(directory.path(), "--service bank module list"));
     assert!(code == Some(2) && error.contains("--partition N"), "{error}");
     succeed(&mut quorate(directory.path(), "--service bank --partition 2 module list"));
+    // No deployment has told the cluster its *place*, that is, which partition of which service it is.
     let status =
         succeed(&mut quorate(directory.path(), "--service bank --partition 2 cluster status"));
     assert!(status.contains("the cluster has no place yet"), "{status}");

@@ -1,10 +1,11 @@
-//! Creates a crate from each template, outside of this repository. Then tests, builds and checks
-//! it.
+//! Creates a crate from each template, outside of this repository. Then tests, builds and checks it.
 //!
-//! All crates share one target directory, which stays, so dependencies are compiled only once. They also have the same
-//! path and name, because both are in the flags of the compiler for modules.
-//! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a
-//! compiler for modules, which `cargo xtask soak` or `quorate module build` installs.
+//! Dependencies should be compiled only once. So all crates share one target directory, which outlives the tests. They
+//! also have the same path and name: both appear in the compiler's flags, and cargo rebuilds everything if these
+//! change.
+//!
+//! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a compiler for
+//! modules, which `cargo xtask soak` or `quorate module build` installs.
 
 mod documents;
 mod mistakes;
@@ -25,7 +26,8 @@ use quorate_tests::succeed;
 
 /// Name of the crates, as in the tutorial.
 const CRATE: &str = "counter";
-/// Gives the SDK of a new crate the age of the CLI that has written it. Otherwise cargo compiles it for each crate.
+/// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. Otherwise cargo
+/// would see new files, and compile the SDK again for each crate.
 const KEEP_SDK: &str = r#"find "$1/sdk" -exec touch -r "$QUORATE" {} +"#;
 
 /// The directory of a crate, outside of this repository. Its path is the same in every run, so that cargo can use
@@ -33,7 +35,9 @@ const KEEP_SDK: &str = r#"find "$1/sdk" -exec touch -r "$QUORATE" {} +"#;
 struct CrateDir {
     /// An otherwise empty directory that contains `folder`.
     parent: PathBuf,
+    /// The crate itself.
     folder: PathBuf,
+    /// Keeps other tests out of the directory.
     _lock: File,
 }
 
@@ -41,7 +45,8 @@ impl CrateDir {
     /// Waits until no other test uses the directory. Creates only its parent.
     fn lock() -> Self {
         static FETCHED: Once = Once::new();
-        FETCHED.call_once(fetch);
+        FETCHED.call_once(fetch_dependencies);
+        // Each checkout of this repository has its own target directory, and so gets its own path.
         let mut hasher = DefaultHasher::new();
         env!("CARGO_TARGET_TMPDIR").hash(&mut hasher);
         let parent = env::temp_dir().join(format!("quorate-crate-{:016x}", hasher.finish()));
@@ -59,7 +64,7 @@ impl CrateDir {
         Self::create_named(template, CRATE)
     }
 
-    /// Like [`Self::create`], with another name for the package. Unless that name is [`CRATE`], all dependencies of
+    /// Like [`Self::create`], with a different name for the package. Unless that name is [`CRATE`], all dependencies of
     /// the module are compiled again.
     fn create_named(template: &str, name: &str) -> Self {
         let dir = Self::lock();
@@ -79,7 +84,7 @@ impl Drop for CrateDir {
 }
 
 /// Downloads all dependencies of modules to the cache of cargo.
-fn fetch() {
+fn fetch_dependencies() {
     let fetch = ["fetch", "--locked", "--target", "wasm32-unknown-unknown"];
     succeed(Command::new(env!("CARGO")).args(fetch).current_dir(env!("CARGO_MANIFEST_DIR")));
 }
@@ -121,7 +126,7 @@ fn succeeded(what: &str, output: &Output) -> String {
     stdout
 }
 
-/// Creates, tests, lints and builds a crate.
+/// Creates a crate with the package name `name`. Tests, lints and builds it, and checks the built module.
 fn check_template(template: &str, name: &str) {
     let dir = CrateDir::create_named(template, name);
     let folder = &dir.folder;
@@ -146,31 +151,43 @@ fn check_template(template: &str, name: &str) {
     let hash = quorate_core::stored_modules::hash_of(&code).to_string();
     assert_eq!(report["sha256"], hash);
     assert!(report["init-fuel"].as_u64().unwrap() > 0, "{report}");
-    // The module keeps function names, for the traces of traps.
-    assert!(code.windows(5).any(|part| part == b"\x04name"));
+    // The module keeps the custom section `name`, which has the function names for backtraces. 4 is the length of
+    // "name".
+    assert!(contains_bytes(&code, b"\x04name"));
 
-    // The schema has the types of results and errors.
     if template == "ledger" {
-        let schema = quorate_schema::Schema::of_module(&code).unwrap().unwrap();
-        let document = schema.document();
-        assert_eq!(document["results"]["query"]["balance"]["$ref"], "#/$defs/Account");
-        assert_eq!(document["errors"][3]["name"], "insufficient-funds");
-        assert_eq!(document["errors"][3]["fields"]["required"][0], "available");
+        check_ledger_schema(&code);
     }
-
-    // The template's tests also pass with the built module.
+    // Only for one template, because the engine takes minutes to compile.
     if template == "counter" {
-        // Only for one template, because the engine takes minutes to compile.
-        fs::create_dir_all(folder.join("target")).unwrap();
-        fs::copy(&file, folder.join(format!("target/{name}.wasm"))).unwrap();
-        let tested = cargo(folder, &["test", "--features", "wasm"]);
-        let stdout = succeeded("cargo test --features wasm", &tested);
-        assert!(stdout.contains("test wasm::"), "{stdout}");
+        check_tests_with_built_module(folder, name, &file);
     }
 
     // The module does not contain the path of this directory.
-    let here = folder.display().to_string();
-    assert!(!code.windows(here.len()).any(|part| part == here.as_bytes()));
+    assert!(!contains_bytes(&code, folder.display().to_string().as_bytes()));
+}
+
+fn contains_bytes(code: &[u8], bytes: &[u8]) -> bool {
+    code.windows(bytes.len()).any(|part| part == bytes)
+}
+
+/// Checks that the schema in the module has the types of results and errors.
+fn check_ledger_schema(code: &[u8]) {
+    let schema = quorate_schema::Schema::of_module(code).unwrap().unwrap();
+    let document = schema.document();
+    assert_eq!(document["results"]["query"]["balance"]["$ref"], "#/$defs/Account");
+    assert_eq!(document["errors"][3]["name"], "insufficient-funds");
+    assert_eq!(document["errors"][3]["fields"]["required"][0], "available");
+}
+
+/// Checks that the tests of the crate in `folder` also pass in WebAssembly. They expect the built `module` in the
+/// crate's own target directory.
+fn check_tests_with_built_module(folder: &Path, name: &str, module: &Path) {
+    fs::create_dir_all(folder.join("target")).unwrap();
+    fs::copy(module, folder.join(format!("target/{name}.wasm"))).unwrap();
+    let tested = cargo(folder, &["test", "--features", "wasm"]);
+    let stdout = succeeded("cargo test --features wasm", &tested);
+    assert!(stdout.contains("test wasm::"), "{stdout}");
 }
 
 #[test]
@@ -221,7 +238,8 @@ fn line_of_the_manual_adds_dates_decimals_and_bytes() {
     let dir = CrateDir::create("empty");
     let folder = &dir.folder;
 
-    // Put the manual's line for the dependency into the manifest.
+    // The manual shows a line for Cargo.toml that turns on the SDK's features for these types. Put it into the
+    // manifest.
     let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
     let line = include_str!("../../../docs/reference/rust.md").lines().find(is_dependency).unwrap();
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();

@@ -1,6 +1,11 @@
-//! Debian's compiler for modules, unpacked into the user's cache folder.
+//! Debian's compiler for modules, unpacked into the user's cache directory. This is the fallback if rustup cannot add
+//! the WebAssembly target.
+//!
+//! `root` is the directory with the unpacked packages. `directory` is the project, in which the user's own rustc is
+//! asked for its linker.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -47,15 +52,14 @@ pub(crate) fn libraries(root: &Path) -> PathBuf {
     root.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH))
 }
 
-/// Downloads the packages and unpacks them into `root`. The folder appears there only when it is
+/// Downloads the packages and unpacks them into `root`. The directory appears there only when it is
 /// complete.
 fn unpack_packages(root: &Path) -> Result<(), Error> {
     let parent = root.parent().ok_or(Error::NoCacheFolder)?;
     fs::create_dir_all(parent).map_err(Error::file("create", parent))?;
-    // Other processes wait here, and then find the compiler.
-    let lock = parent.join("guest-toolchain.lock");
-    let locked = File::create(&lock).and_then(|file| file.lock().map(|()| file));
-    let _locked = locked.map_err(Error::file("lock", lock))?;
+    // Only one process downloads. The others wait for the lock, and then find the compiler.
+    let lock_path = parent.join("guest-toolchain.lock");
+    let _lock = lock_file(&lock_path).map_err(Error::file("lock", lock_path))?;
     if rustc(root).is_file() {
         return Ok(());
     }
@@ -82,6 +86,13 @@ fn unpack_packages(root: &Path) -> Result<(), Error> {
     }
     fs::rename(&unpacked, root).map_err(Error::file("move the compiler to", root))?;
     fs::remove_dir_all(&incoming).map_err(Error::file("remove", incoming))
+}
+
+/// Waits for an exclusive lock, which lasts until the returned file is dropped.
+fn lock_file(path: &Path) -> io::Result<File> {
+    let file = File::create(path)?;
+    file.lock()?;
+    Ok(file)
 }
 
 fn download(packages: &Path) -> Result<(), Error> {

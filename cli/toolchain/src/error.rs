@@ -37,7 +37,7 @@ pub enum Error {
         /// Time after which it was killed.
         timeout: Duration,
     },
-    /// The output of a program has another format than expected.
+    /// The output of a program has an unexpected format.
     #[error("{command} printed something unexpected: {output:?}")]
     UnexpectedOutput {
         /// Program and arguments.
@@ -45,17 +45,17 @@ pub enum Error {
         /// First 200 characters of the output.
         output: String,
     },
-    /// A file or folder could not be used.
+    /// A file or directory could not be used.
     #[error("cannot {action} {}: {source}", .path.display())]
     File {
         /// Failed action, such as `create`.
         action: &'static str,
-        /// File or folder.
+        /// File or directory.
         path: PathBuf,
         /// Error from the operating system.
         source: io::Error,
     },
-    /// There is no folder for downloads.
+    /// There is no cache directory for downloads.
     #[error("there is no cache directory: neither XDG_CACHE_HOME nor HOME is set")]
     NoCacheFolder,
     /// A download would be necessary, but the caller does not allow it.
@@ -64,7 +64,7 @@ pub enum Error {
         /// Missing program or target.
         missing: &'static str,
     },
-    /// A file is missing in Debian's packages.
+    /// A file is missing from Debian's packages.
     #[error("Debian's packages do not contain {0}")]
     NotInPackages(&'static str),
     /// There is no linker for modules. The path is that of `rust-lld`.
@@ -86,7 +86,7 @@ fn on_a_new_line(text: &str) -> String {
 }
 
 impl Error {
-    /// Converts an error from the operating system into [`Error::File`].
+    /// Returns a function for `map_err` that converts an I/O error into [`Error::File`].
     pub(crate) fn file(
         action: &'static str,
         path: impl Into<PathBuf>,

@@ -2,7 +2,7 @@
 //!
 //! The first choice is the user's own rustc, because users build and test with it. It needs the
 //! target `wasm32-unknown-unknown`, which rustup can add. The second choice is Debian's package
-//! `rustc-web`. It is unpacked into the user's cache folder, and not installed: an installation
+//! `rustc-web`. It is unpacked into the user's cache directory, and not installed: an installation
 //! needs root, and the package conflicts with an installed `rustc`.
 //!
 //! Progress messages and the output of all programs go to standard error.
@@ -30,7 +30,7 @@ pub enum GuestToolchain {
     Rustup,
     /// The user's cargo with Debian's rustc.
     Debian {
-        /// Folder with the unpacked packages.
+        /// Directory with the unpacked packages.
         root: PathBuf,
         /// `rust-lld` of the user's rustc, or the system's `wasm-ld`.
         linker: PathBuf,
@@ -38,11 +38,11 @@ pub enum GuestToolchain {
 }
 
 impl GuestToolchain {
-    /// Returns the compiler that is installed, if there is one. Run this in the folder in which
-    /// cargo will run: it may select a toolchain of its own.
+    /// Returns the compiler that is installed, if there is one. `directory` is where cargo will run. It matters
+    /// because a `rust-toolchain.toml` there may select a toolchain.
     ///
     /// # Errors
-    /// There is no rustc, no cache folder, or no linker for Debian's rustc.
+    /// There is no rustc, no cache directory, or no linker for Debian's rustc.
     pub fn find(directory: &Path) -> Result<Option<Self>, Error> {
         if rustup::has_target(directory)? {
             return Ok(Some(Self::Rustup));
@@ -72,11 +72,11 @@ impl GuestToolchain {
 
     /// Creates a command that runs `cargo SUBCOMMAND` for modules in `directory`, with its output
     /// in `target_dir`. The caller may add arguments, but no target. `RUSTFLAGS` are ignored,
-    /// because they are for the user's own computer.
+    /// because they are for the user's own machine.
     ///
-    /// Modules contain the paths of source files, for messages of panics. `remapped` has folders,
-    /// and the names to write instead of them. So the same sources give the same module in every
-    /// folder.
+    /// A module contains the paths of its source files, for the messages of panics. Its bytes would
+    /// therefore depend on where it was built. To prevent that, each pair in `remapped` has a directory,
+    /// and a fixed name that replaces it in these paths.
     pub fn cargo(
         &self,
         subcommand: &str,
@@ -93,7 +93,8 @@ impl GuestToolchain {
         }
         if let Self::Debian { root, linker } = self {
             mappings.push(format!("{}=toolchain", root.display()));
-            // The packages have the standard library for this target only as source.
+            // The packages have the standard library for this target only as source, so cargo must
+            // build it. `RUSTC_BOOTSTRAP` allows that unstable option with a stable compiler.
             command
                 .arg("-Zbuild-std=std,panic_abort")
                 .env("RUSTC", debian::rustc(root))
@@ -103,6 +104,7 @@ impl GuestToolchain {
         }
         let flags: Vec<String> =
             mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}")).collect();
+        // Cargo splits this variable at the ASCII unit separator, so a path may contain spaces.
         command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"));
         command
     }
@@ -123,7 +125,7 @@ impl GuestToolchain {
     }
 }
 
-/// Returns the folder `quorate` in the user's cache folder. It may not exist yet.
+/// Returns the directory `quorate` in the user's cache directory. It may not exist yet.
 ///
 /// # Errors
 /// [`Error::NoCacheFolder`].

@@ -1,4 +1,4 @@
-//! Runs other programs.
+//! Runs programs such as cargo, rustc and apt-get, and turns their failures into an [`Error`] with the command line.
 
 use std::env;
 use std::io;
@@ -7,7 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use crate::Error;
 
-/// Most characters of a program's output in an error.
+/// Maximum number of characters of a program's output in an error.
 const OUTPUT_CHARS_MAX: usize = 200;
 
 /// Creates a command that runs cargo in `directory`. Uses the cargo that runs this program, if

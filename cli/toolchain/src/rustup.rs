@@ -1,4 +1,6 @@
 //! The user's own rustc, to which rustup can add the target for modules.
+//!
+//! Each program runs in `directory`, the project, because a `rust-toolchain.toml` there may select a toolchain.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ pub(crate) fn version(directory: &Path) -> Result<String, Error> {
 }
 
 pub(crate) fn has_target(directory: &Path) -> Result<bool, Error> {
-    Ok(libraries(directory)?.join(TARGET).join("lib").is_dir())
+    Ok(targets_directory(directory)?.join(TARGET).join("lib").is_dir())
 }
 
 /// Returns the path of `rust-lld`. Not every distribution of Rust has this file.
@@ -35,11 +37,11 @@ pub(crate) fn linker(directory: &Path) -> Result<PathBuf, Error> {
     let output = process::read(command.arg("-vV"))?;
     let host = output.lines().find_map(|line| line.strip_prefix("host: "));
     let host = host.ok_or_else(|| process::unexpected_output(&command, &output))?;
-    Ok(libraries(directory)?.join(host).join("bin/rust-lld"))
+    Ok(targets_directory(directory)?.join(host).join("bin/rust-lld"))
 }
 
-/// Returns the folder that has a folder for each installed target.
-fn libraries(directory: &Path) -> Result<PathBuf, Error> {
+/// Returns the directory that has a subdirectory for each installed target.
+fn targets_directory(directory: &Path) -> Result<PathBuf, Error> {
     let sysroot = process::read(rustc(directory).args(["--print", "sysroot"]))?;
     Ok(Path::new(sysroot.trim_end()).join("lib/rustlib"))
 }

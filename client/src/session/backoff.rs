@@ -33,7 +33,7 @@ impl Backoff {
         delay
     }
 
-    /// Returns the longest delay, with jitter. Does not change the next delay.
+    /// Returns `delay_max` with jitter. Does not change the next delay.
     pub(super) fn longest(&self, randomness: &mut dyn Randomness) -> Duration {
         with_jitter(self.delay_max, randomness)
     }

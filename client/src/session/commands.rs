@@ -1,9 +1,14 @@
-//! Commands without an outcome: assigns their ids, and decides when to send them, and send them
-//! again.
+//! The commands of a session that have no outcome yet. Assigns their ids, and decides when to send and resend them.
 //!
-//! A command gets its id when it is first sent, and keeps it until it has an outcome. The cluster
-//! accepts ids only in order and without gaps. To send commands again, the client moves `cursor`
-//! back to the first of them.
+//! A command gets its id when it is first sent, and keeps it until it has an outcome. That holds even after its caller
+//! has stopped waiting, because the cluster accepts ids only in order and without gaps. To send commands again, the
+//! client moves `cursor` back to the first of them.
+//!
+//! Even a refused command must use up its id. The client *voids* the id: it sends `Void` in place of the command. If
+//! the cluster has executed the command after all, it answers with that outcome. Otherwise it never executes it.
+//!
+//! A client can resume the session of an *earlier process*. It then continues after the ids of that process, and can
+//! ask for their outcomes, also with `Void`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,6 +34,9 @@ pub(super) type CallReply = oneshot::Sender<CallResult>;
 /// Longest pause after which a command or query is sent again, even if the node asks for more.
 pub(super) const RESEND_PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// While the node is silent, the time between two resends doubles up to this many times.
+const RESEND_DOUBLINGS_MAX: u32 = 3;
+
 /// Command that was not sent yet.
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
@@ -43,7 +51,7 @@ struct SentCommand {
     deadline: Instant,
     /// `None` once the call has failed because its deadline passed.
     reply: Option<CallReply>,
-    /// The client voids the id. The reason tells why the command was not executed.
+    /// If set, the client sends `Void` instead of the command. The caller gets this reason if the void succeeds.
     void: Option<NotAppliedReason>,
 }
 
@@ -93,29 +101,31 @@ fn payload_bytes(outcome: &CallResult) -> usize {
 
 #[derive(Debug)]
 pub(super) struct Commands {
-    /// Silence after which commands are sent again. Doubles each time, up to 8 times as long.
+    /// Time without an outcome after which the commands are sent again for the first time.
     request_timeout: Duration,
     queued: VecDeque<QueuedCommand>,
     /// By id.
     sent: BTreeMap<u64, SentCommand>,
     unclaimed: UnclaimedOutcomes,
-    /// Id of the next queued command.
+    /// Id for the next command that is sent. Ids begin at 1.
     next_id: u64,
-    /// Last command that was executed when this client first connected. If the client resumes a
-    /// session, an earlier process has sent the commands up to here.
-    executed_before: Option<u64>,
-    /// Everything from this id on must be sent over the current connection.
+    /// The ids up to this one belong to an earlier process. It is 0 for a new session, and `None` before the first
+    /// connection.
+    last_inherited_id: Option<u64>,
+    /// The commands in `sent` from this id on still have to be sent over the current connection.
     cursor: u64,
     /// Size of the payloads in `queued` and `sent`.
     bytes: usize,
     backoff: Backoff,
+    /// No command is sent before this time, because the node has refused one.
     paused_until: Option<Instant>,
-    /// Id that the cluster last expected after commands arrived out of order.
+    /// The missing id that the last `OutOfOrder` has named. `None` once a command has finished, or after a reconnect.
     last_expected: Option<u64>,
+    /// Time at which the unanswered commands are sent again.
     resend_at: Option<Instant>,
-    /// Number of times in a row that silence made the client send commands again, at most 3.
-    silences: u32,
-    /// No deadline is earlier than this.
+    /// Number of times that `resend_at` has passed since the last outcome, at most [`RESEND_DOUBLINGS_MAX`].
+    resend_doublings: u32,
+    /// No call has an earlier deadline. The call that has set this time may have ended already.
     next_deadline: Option<Instant>,
 }
 
@@ -127,14 +137,14 @@ impl Commands {
             sent: BTreeMap::new(),
             unclaimed: UnclaimedOutcomes::default(),
             next_id: 1,
-            executed_before: None,
+            last_inherited_id: None,
             cursor: 1,
             bytes: 0,
             backoff: Backoff::new(RESEND_PAUSE_MAX),
             paused_until: None,
             last_expected: None,
             resend_at: None,
-            silences: 0,
+            resend_doublings: 0,
             next_deadline: None,
         }
     }
@@ -152,72 +162,83 @@ impl Commands {
     /// Queues a command, or fails its call if a limit is exceeded.
     pub(super) fn add(&mut self, command: QueuedCommand) {
         let bytes = command.payload.len();
-        let reason = if bytes > COMMAND_BYTES_MAX {
-            NotAppliedReason::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX }
-        } else if self.queued.len() + self.sent.len() >= SESSION_PENDING_MAX
-            || self.bytes + bytes > SESSION_PENDING_BYTES_MAX
-        {
-            NotAppliedReason::TooManyPending
-        } else {
-            self.bytes += bytes;
-            self.add_deadline(command.deadline);
-            self.queued.push_back(command);
+        if let Some(reason) = self.exceeded_limit(bytes) {
+            let _ = command.reply.send(Err(CallError::NotApplied { reason }));
             return;
-        };
-        let _ = command.reply.send(Err(CallError::NotApplied { reason }));
+        }
+        self.bytes += bytes;
+        self.add_deadline(command.deadline);
+        self.queued.push_back(command);
     }
 
-    /// Waits for a command whose caller has stopped waiting, or that an earlier process has sent.
+    /// Returns the limit that one more command with a payload of `bytes` would exceed.
+    fn exceeded_limit(&self, bytes: usize) -> Option<NotAppliedReason> {
+        if bytes > COMMAND_BYTES_MAX {
+            return Some(NotAppliedReason::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX });
+        }
+        let count = self.queued.len() + self.sent.len();
+        if count >= SESSION_PENDING_MAX || self.bytes + bytes > SESSION_PENDING_BYTES_MAX {
+            return Some(NotAppliedReason::TooManyPending);
+        }
+        None
+    }
+
+    /// Gives `reply` the outcome of a command whose caller has stopped waiting, or that an earlier process has sent.
     pub(super) fn wait_again(
         &mut self,
         request_id: RequestId,
         deadline: Instant,
         reply: CallReply,
     ) {
-        if let Some(outcome) = self.unclaimed.remove(request_id.0) {
+        let id = request_id.0;
+        if let Some(outcome) = self.unclaimed.remove(id) {
             if let Err(outcome) = reply.send(outcome) {
                 // This caller has stopped waiting, too.
-                self.unclaimed.insert(request_id.0, outcome);
+                self.unclaimed.insert(id, outcome);
             }
             return;
         }
-        let id = request_id.0;
-        let is_of_earlier_process = (1..=self.executed_before.unwrap_or(0)).contains(&id);
+        let has_connected = self.last_inherited_id.is_some();
+        let is_inherited = (1..=self.last_inherited_id.unwrap_or(0)).contains(&id);
+        let is_unused = has_connected && id >= self.next_id;
         let error = match self.sent.get_mut(&id) {
             Some(sent) if !sent.has_caller() => {
                 sent.reply = Some(reply);
                 sent.deadline = deadline;
                 return self.add_deadline(deadline);
             }
-            None if is_of_earlier_process => {
-                // The answer to a void is the outcome, if the command was executed.
-                let void = Some(NotAppliedReason::Void);
-                let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), void };
-                self.sent.insert(id, sent);
-                self.cursor = self.cursor.min(id);
-                return self.add_deadline(deadline);
-            }
-            None if self.executed_before.is_some() && id >= self.next_id => {
-                CallError::NotApplied { reason: NotAppliedReason::Void }
-            }
-            // The client has not connected yet, so it knows no outcome.
-            _ if self.executed_before.is_none() => CallError::OutcomeUnknown { request_id },
+            None if is_inherited => return self.ask_for_inherited_outcome(id, deadline, reply),
+            None if is_unused => CallError::NotApplied { reason: NotAppliedReason::Void },
+            // Only the first connection tells which ids are used.
+            _ if !has_connected => CallError::OutcomeUnknown { request_id },
+            // Another caller waits for the outcome, or it is no longer kept.
             _ => CallError::OutcomeLost { request_id },
         };
         let _ = reply.send(Err(error));
     }
 
-    /// Sends all commands again over a new connection.
+    /// Schedules a `Void` for a command of the earlier process. That command was executed, so the answer is its
+    /// outcome.
+    fn ask_for_inherited_outcome(&mut self, id: u64, deadline: Instant, reply: CallReply) {
+        let void = Some(NotAppliedReason::Void);
+        let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), void };
+        self.sent.insert(id, sent);
+        self.cursor = self.cursor.min(id);
+        self.add_deadline(deadline);
+    }
+
+    /// Sends all commands again over a new connection. `last_executed` is the last id that the cluster has executed.
     ///
     /// # Errors
-    /// Fails if the cluster does not know a command any more that already has an outcome.
+    /// Fails if the cluster has forgotten a command that it had answered, as after a restore from a backup.
     pub(super) fn connected(&mut self, last_executed: RequestId) -> Result<(), SessionEndReason> {
-        let next_id = last_executed.0.checked_add(1).ok_or(SessionEndReason::HistoryLost)?;
-        if next_id < self.lowest_pending() {
+        let expected_id = last_executed.0.checked_add(1).ok_or(SessionEndReason::HistoryLost)?;
+        // All ids below the lowest pending one have an outcome, so the cluster must know them.
+        if expected_id < self.lowest_pending() {
             return Err(SessionEndReason::HistoryLost);
         }
-        self.next_id = self.next_id.max(next_id);
-        self.executed_before.get_or_insert(last_executed.0);
+        self.next_id = self.next_id.max(expected_id);
+        self.last_inherited_id.get_or_insert(last_executed.0);
         self.cursor = self.lowest_pending();
         self.paused_until = None;
         self.last_expected = None;
@@ -225,15 +246,17 @@ impl Commands {
         Ok(())
     }
 
-    /// Fails all sent commands, because another process has used the session since. It may have
-    /// used the same ids, and the cluster would answer with the outcomes of its commands.
+    /// Fails all sent commands, because another process has used the session in the meantime. That process may
+    /// have used the same ids, and the cluster would answer with the outcomes of that process.
     pub(super) fn abandon_sent(&mut self, last_executed: RequestId) {
         for (id, sent) in std::mem::take(&mut self.sent) {
             self.bytes -= sent.payload.len();
-            let is_refused = self.executed_before.is_none_or(|last| id > last);
-            let error = match sent.void.filter(|_| is_refused) {
-                Some(reason) => CallError::NotApplied { reason },
-                None => CallError::OutcomeLost { request_id: RequestId(id) },
+            let is_inherited = self.last_inherited_id.is_some_and(|last| id <= last);
+            let error = match sent.void {
+                // This client voids its own commands only after a refusal. For an inherited id, a void is just a
+                // question.
+                Some(reason) if !is_inherited => CallError::NotApplied { reason },
+                _ => CallError::OutcomeLost { request_id: RequestId(id) },
             };
             if let Some(reply) = sent.reply {
                 let _ = reply.send(Err(error));
@@ -249,7 +272,9 @@ impl Commands {
             return None;
         }
         self.paused_until = None;
-        if self.sent.range(self.cursor..).next().is_none() {
+        // Commands that already have an id go first.
+        let has_nothing_to_resend = self.sent.range(self.cursor..).next().is_none();
+        if has_nothing_to_resend {
             self.assign_id(now)?;
         }
         let lowest_pending = RequestId(self.lowest_pending());
@@ -264,8 +289,8 @@ impl Commands {
         })
     }
 
-    /// Moves the oldest queued command to `sent`. Discards commands without a caller on the way.
-    /// Returns `None` if the queue is empty.
+    /// Gives the next id to the oldest queued command, and moves it to `sent`. Commands whose caller has gone, or whose
+    /// deadline has passed, fail instead. Returns `None` if no command is left.
     fn assign_id(&mut self, now: Instant) -> Option<()> {
         loop {
             let QueuedCommand { payload, deadline, reply } = self.queued.pop_front()?;
@@ -298,8 +323,8 @@ impl Commands {
         match outcome {
             Outcome::OutOfOrder { expected } => self.out_of_order(now, expected.0, randomness),
             Outcome::Overloaded { retry_after_ms } => {
-                // A command without a caller must not hold up later ones. If the disks are nearly
-                // full, only those are accepted that delete data.
+                // With nearly full disks, the cluster accepts only commands that delete data. A refused command would
+                // block these for ever, because ids run in order. So it is voided once its caller has gone.
                 if !self.sent.get(&id.0).is_some_and(SentCommand::has_caller) {
                     self.void(id.0, |_| NotAppliedReason::Deadline);
                 }
@@ -310,6 +335,7 @@ impl Commands {
                 self.pause(now, id.0, Duration::ZERO, randomness);
             }
             Outcome::NotLeader { leader } => return Some(RetryTarget::Leader(leader)),
+            // `Fenced` means that a newer connection of the session has replaced this one.
             Outcome::Fenced | Outcome::NoSession => return Some(RetryTarget::SameEndpoint),
             Outcome::TooLarge { bytes_max } => {
                 let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
@@ -317,12 +343,13 @@ impl Commands {
             }
             Outcome::NoModule => self.void(id.0, |_| NotAppliedReason::NoModule),
             Outcome::Forbidden => self.void(id.0, |_| NotAppliedReason::Forbidden),
+            // The command has its outcome, or its void has succeeded.
             outcome => self.finish(now, id, commit_index, outcome),
         }
         None
     }
 
-    /// Voids the id of a refused command. Otherwise the cluster would refuse all later ids.
+    /// Schedules a `Void` for a refused command, unless it has one. `reason` gets the size of the payload.
     fn void(&mut self, id: u64, reason: impl FnOnce(usize) -> NotAppliedReason) {
         if let Some(sent) = self.sent.get_mut(&id).filter(|sent| sent.void.is_none()) {
             sent.void = Some(reason(sent.payload.len()));
@@ -330,7 +357,7 @@ impl Commands {
         }
     }
 
-    /// Passes a final outcome to the caller.
+    /// Removes a command that has its final outcome, and passes that to the caller, or else to `unclaimed`.
     fn finish(
         &mut self,
         now: Instant,
@@ -340,10 +367,7 @@ impl Commands {
     ) {
         let Some(sent) = self.sent.remove(&request_id.0) else { return };
         self.bytes -= sent.payload.len();
-        self.backoff.reset();
-        self.silences = 0;
-        self.last_expected = None;
-        self.resend_at = (!self.sent.is_empty()).then(|| now + self.request_timeout);
+        self.restart_resend_timers(now);
         let rejected = |rejection| {
             Err(CallError::Rejected { request_id: Some(request_id), commit_index, rejection })
         };
@@ -359,6 +383,7 @@ impl Commands {
             Outcome::Trapped { code } => rejected(CallRejection::Trapped { code }),
             Outcome::Conflict => rejected(CallRejection::Conflict),
             Outcome::Evicted => rejected(CallRejection::Evicted),
+            // `Outcome::Void`: the caller learns why the client has voided the command.
             _ => {
                 let reason = sent.void.unwrap_or(NotAppliedReason::Void);
                 Err(CallError::NotApplied { reason })
@@ -371,6 +396,14 @@ impl Commands {
         if let Some(result) = unclaimed {
             self.unclaimed.insert(request_id.0, result);
         }
+    }
+
+    /// An outcome shows that the node makes progress, so all waiting times start again from their shortest.
+    fn restart_resend_timers(&mut self, now: Instant) {
+        self.backoff.reset();
+        self.resend_doublings = 0;
+        self.last_expected = None;
+        self.resend_at = if self.sent.is_empty() { None } else { Some(now + self.request_timeout) };
     }
 
     /// Sends commands again from `id` on, after a pause. If a node refuses many commands at once,
@@ -389,8 +422,8 @@ impl Commands {
         }
     }
 
-    /// Sends commands again from the expected id on. Pauses if the cluster expected the same id
-    /// before, because it refuses all commands after a lost one.
+    /// Sends commands again from the expected id on. The cluster refuses every command after a lost one, so the
+    /// same `expected` arrives many times. Only the first causes an immediate resend, and the others a pause.
     fn out_of_order(&mut self, now: Instant, expected: u64, randomness: &mut dyn Randomness) {
         let from = if self.sent.contains_key(&expected) { expected } else { self.lowest_pending() };
         if self.last_expected == Some(expected) {
@@ -412,8 +445,10 @@ impl Commands {
 
     /// Returns the time at which [`Commands::tick`] must be called.
     pub(super) fn wake_at(&self, is_connected: bool) -> Option<Instant> {
-        let sending = [self.paused_until, self.resend_at].into_iter().flatten();
-        sending.filter(|_| is_connected).chain(self.next_deadline).min()
+        if !is_connected {
+            return self.next_deadline;
+        }
+        [self.paused_until, self.resend_at, self.next_deadline].into_iter().flatten().min()
     }
 
     /// Returns true if the node owes an answer.
@@ -430,12 +465,13 @@ impl Commands {
             self.paused_until = None;
         }
         if is_connected && self.resend_at.is_some_and(|at| at <= now) {
-            self.silences = (self.silences + 1).min(3);
-            self.resend_at = Some(now + self.request_timeout * (1 << self.silences));
+            self.resend_doublings = (self.resend_doublings + 1).min(RESEND_DOUBLINGS_MAX);
+            self.resend_at = Some(now + self.request_timeout * 2_u32.pow(self.resend_doublings));
             self.cursor = self.lowest_pending();
         }
     }
 
+    /// Fails the calls whose deadline has passed. A queued command is dropped, while a sent one stays without a caller.
     fn expire(&mut self, now: Instant) {
         for queued in std::mem::take(&mut self.queued) {
             if queued.deadline > now {

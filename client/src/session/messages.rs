@@ -1,4 +1,7 @@
-//! Messages from a node.
+//! Handles the messages that a [`Session`] receives from a node, depending on its phase.
+//!
+//! Each time the cluster grants the session to a connection, it raises the session's *generation*. If the generation
+//! has risen more often than this client has asked, another process has used the session.
 
 use std::time::Duration;
 
@@ -16,6 +19,10 @@ use super::{
 };
 use crate::{AttemptError, ClientEventKind, SessionEndReason, Topology};
 
+/// A new leader keeps the session for one session timeout, and the client must find it within that time. So a pause
+/// between attempts is short enough to fit into the timeout this many times.
+const PAUSES_PER_SESSION_TIMEOUT: u32 = 6;
+
 impl Session {
     pub(super) fn received(&mut self, now: Instant, frame: &[u8]) {
         let message = match ServerMessage::decode(frame) {
@@ -28,10 +35,12 @@ impl Session {
         self.report(|| ClientEventKind::Received(message.name()));
         match self.phase {
             SessionPhase::RequestingSession { nonce, .. } => {
-                self.received_session(now, nonce, message);
+                self.received_while_requesting(now, nonce, message);
             }
-            SessionPhase::AwaitingLeader { .. } => self.received_from_follower(now, message),
-            SessionPhase::Connected { .. } => self.received_connected(now, message),
+            SessionPhase::AwaitingLeader { .. } => {
+                self.received_while_awaiting_leader(now, message)
+            }
+            SessionPhase::Connected { .. } => self.received_while_connected(now, message),
             _ => {}
         }
         if let SessionPhase::Connected { keep_alive, .. } = &mut self.phase {
@@ -40,15 +49,15 @@ impl Session {
         }
     }
 
-    /// Handles a message while the client waits for its session. `expected` is the nonce of the
-    /// client's request.
-    fn received_session(&mut self, now: Instant, expected: Nonce, message: ServerMessage) {
+    /// Handles a message while the client waits for its session. `expected` is the nonce of the current attempt. An
+    /// answer with a different nonce belongs to an earlier attempt.
+    fn received_while_requesting(&mut self, now: Instant, expected: Nonce, message: ServerMessage) {
         match message {
             ServerMessage::SessionCreated { nonce, session, secret, generation, timeout_ms }
                 if nonce == expected && self.credentials.is_none() =>
             {
                 self.credentials = Some(SessionCredentials { session, secret });
-                self.connected(now, generation, RequestId(0), timeout_ms);
+                self.session_granted(now, generation, RequestId(0), timeout_ms);
             }
             ServerMessage::SessionContinued {
                 nonce,
@@ -58,21 +67,23 @@ impl Session {
                 ..
             } if nonce == expected && self.credentials.is_some() => {
                 self.deliveries.connected();
-                self.connected(now, generation, last_executed, timeout_ms);
+                self.session_granted(now, generation, last_executed, timeout_ms);
             }
             ServerMessage::SessionRejected { nonce, reason, leader, message }
                 if nonce == expected =>
             {
                 self.attempts.rejected();
-                self.rejected(now, reason, leader, message);
+                self.session_rejected(now, reason, leader, message);
             }
-            ServerMessage::SessionClosed { reason, leader } => self.closed(now, reason, leader),
+            ServerMessage::SessionClosed { reason, leader } => {
+                self.session_closed(now, reason, leader)
+            }
             _ => {}
         }
     }
 
-    /// Handles a message while the client waits for a new leader.
-    fn received_from_follower(&mut self, now: Instant, message: ServerMessage) {
+    /// Follows the leader that a follower announces, unless the last connection to that leader has failed.
+    fn received_while_awaiting_leader(&mut self, now: Instant, message: ServerMessage) {
         let ServerMessage::TopologyChanged { leader, members } = message else { return };
         self.endpoints.learn(&members);
         let new_leader = members.iter().find(|member| Some(member.node) == leader).cloned();
@@ -82,32 +93,27 @@ impl Session {
         }
     }
 
-    fn connected(
+    /// Enters the phase `Connected`. `last_executed` is the last command that the cluster has executed, or 0.
+    fn session_granted(
         &mut self,
         now: Instant,
         generation: Generation,
         last_executed: RequestId,
         timeout_ms: u32,
     ) {
-        let new_generations = match self.generation {
-            // Earlier generations of a resumed session belong to the process before.
-            Generation(0) if self.config.resume.is_some() => 1,
-            Generation(before) => generation.0.saturating_sub(before),
-        };
-        let was_taken_over = !self.attempts.explain(now, new_generations);
-        self.generation = generation;
+        let was_taken_over = self.advance_generation(now, generation);
         if let Err(end) = self.commands.connected(last_executed) {
-            return self.finish(end, Ok(()));
+            return self.end_for_good(end);
         }
         if was_taken_over {
             self.commands.abandon_sent(last_executed);
         }
         self.queries.connected(now);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        // A new leader keeps the session for one timeout. The client must find it within that time.
-        self.backoff.set_delay_max((timeout / 6).min(RECONNECT_PAUSE_MAX));
+        self.backoff.set_delay_max((timeout / PAUSES_PER_SESSION_TIMEOUT).min(RECONNECT_PAUSE_MAX));
         let keep_alive = KeepAlive::new(now, timeout);
         self.phase = SessionPhase::Connected { keep_alive, must_acknowledge: false };
+        // An acknowledgement or a close may have been lost with the old connection, so both are sent again.
         self.acknowledge();
         if let Some(close) = &mut self.close {
             close.is_sent = false;
@@ -116,7 +122,27 @@ impl Session {
         self.connected_waiters.extend(waiters);
     }
 
-    fn rejected(
+    /// Records the generation of a new connection. Returns true if another process has used the session in the
+    /// meantime.
+    fn advance_generation(&mut self, now: Instant, generation: Generation) -> bool {
+        let new_generations = match self.generation {
+            // This is the first connection to a resumed session. All earlier generations belong to the earlier process.
+            Generation(0) if self.config.resume.is_some() => 1,
+            Generation(before) => generation.0.saturating_sub(before),
+        };
+        // Each new generation uses up one unanswered attempt of this client.
+        let are_all_own = self.attempts.explain(now, new_generations);
+        self.generation = generation;
+        !are_all_own
+    }
+
+    /// Ends the session because of a node's message. A waiting call of `close` succeeds, since the session is gone.
+    fn end_for_good(&mut self, end: SessionEndReason) {
+        self.finish(end, Ok(()));
+    }
+
+    /// Handles a refusal to create or continue the session.
+    fn session_rejected(
         &mut self,
         now: Instant,
         reason: RejectReason,
@@ -129,6 +155,7 @@ impl Session {
                 let error = AttemptError::NotLeader { endpoint };
                 match leader.filter(|leader| self.endpoints.may_reach(leader)) {
                     Some(leader) => self.retry(now, RetryTarget::Leader(Some(leader)), error),
+                    // The node knows no leader, or names one that the client has just failed to reach.
                     None => {
                         self.last_error = error;
                         self.await_leader(now);
@@ -136,34 +163,37 @@ impl Session {
                 }
             }
             RejectReason::SessionExpired if self.credentials.is_some() => {
-                self.finish(SessionEndReason::Expired, Ok(()));
+                self.end_for_good(SessionEndReason::Expired);
             }
-            RejectReason::HistoryLost => self.finish(SessionEndReason::HistoryLost, Ok(())),
+            RejectReason::HistoryLost => self.end_for_good(SessionEndReason::HistoryLost),
             RejectReason::Overloaded | RejectReason::TooManySessions => {
                 let error = AttemptError::Refused { endpoint, reason, message };
                 self.retry(now, RetryTarget::SameEndpointLater, error);
             }
-            _ => self.finish(SessionEndReason::Refused { reason, message }, Ok(())),
+            _ => self.end_for_good(SessionEndReason::Refused { reason, message }),
         }
     }
 
-    fn closed(&mut self, now: Instant, reason: SessionCloseReason, leader: Option<Member>) {
+    /// Handles `SessionClosed`. Some reasons end the session, and the others only this connection.
+    fn session_closed(&mut self, now: Instant, reason: SessionCloseReason, leader: Option<Member>) {
         let end = match reason {
             SessionCloseReason::Expired => SessionEndReason::Expired,
             SessionCloseReason::ClosedByModule => SessionEndReason::ClosedByModule,
             SessionCloseReason::Slow => SessionEndReason::Slow,
             SessionCloseReason::ClosedByClient => SessionEndReason::Closed,
             SessionCloseReason::ClosedByAdministrator => SessionEndReason::ClosedByAdministrator,
-            // Otherwise a late attempt of this client may have replaced its own connection.
+            // Another connection has taken the session. If this client has no attempt in flight, that is another
+            // process.
             SessionCloseReason::Superseded if !self.attempts.may_arrive(now) => {
                 SessionEndReason::Superseded
             }
             SessionCloseReason::Shutdown | SessionCloseReason::NotLeaderAnymore => {
                 return self.reconnect(now, RetryTarget::Leader(leader));
             }
+            // An error of this connection, or `Superseded` by what may be a late attempt of this client.
             _ => return self.reconnect(now, RetryTarget::SameEndpoint),
         };
-        self.finish(end, Ok(()));
+        self.end_for_good(end);
     }
 
     /// Reconnects because this node cannot serve the session any more.
@@ -176,7 +206,7 @@ impl Session {
         self.retry(now, target, error);
     }
 
-    fn received_connected(&mut self, now: Instant, message: ServerMessage) {
+    fn received_while_connected(&mut self, now: Instant, message: ServerMessage) {
         match message {
             ServerMessage::CommandResponse { request, commit_index, outcome } => {
                 if outcome.is_final() {
@@ -213,6 +243,7 @@ impl Session {
                 }
                 self.node_works();
             }
+            // A message from the module to this client.
             ServerMessage::ServerRequest { request, created_at, payload } => {
                 match self.deliveries.received(ReceivedRequest { request, created_at }) {
                     Delivery::Deliver => {
@@ -223,7 +254,9 @@ impl Session {
                     Delivery::Ignore => {}
                 }
             }
-            ServerMessage::SessionClosed { reason, leader } => self.closed(now, reason, leader),
+            ServerMessage::SessionClosed { reason, leader } => {
+                self.session_closed(now, reason, leader)
+            }
             // Late answers to a request for the session.
             _ => {}
         }

@@ -1,5 +1,8 @@
 //! Queries and topology requests without an answer. The cluster does not record them, so the client
 //! simply asks again.
+//!
+//! A topology request asks for the leader and the members. Each query has a *correlation number*, which the node
+//! repeats in its answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +21,7 @@ use crate::{
     CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology, randomness::Randomness,
 };
 
+/// A query for the module or a topology request, with the channel to its caller.
 #[derive(Debug)]
 pub(crate) enum QueryKind {
     Module {
@@ -59,11 +63,11 @@ struct PendingQuery {
 pub(super) struct PendingQueries {
     /// Silence after which a query is sent again.
     request_timeout: Duration,
-    /// By correlation number. Topology requests use theirs as the nonce.
+    /// By correlation number. A topology request carries this number in its field `nonce`.
     queries: BTreeMap<u64, PendingQuery>,
-    /// `send_at` and correlation number of each query.
+    /// An index of `queries`, sorted by `send_at`.
     send_times: BTreeSet<(Instant, u64)>,
-    /// Deadline and correlation number of each query.
+    /// An index of `queries`, sorted by deadline.
     deadlines: BTreeSet<(Instant, u64)>,
     next_correlation: u64,
     /// Size of all payloads.
@@ -85,24 +89,28 @@ impl PendingQueries {
     /// Adds a query, or fails its call if a limit is exceeded.
     pub(super) fn add(&mut self, now: Instant, kind: QueryKind, deadline: Instant) {
         let bytes = kind.bytes();
-        let reason = if bytes > COMMAND_BYTES_MAX {
-            NotAppliedReason::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX }
-        } else if self.queries.len() >= SESSION_PENDING_MAX
-            || self.bytes + bytes > SESSION_PENDING_BYTES_MAX
-        {
-            NotAppliedReason::TooManyPending
-        } else {
-            let correlation = self.next_correlation;
-            let backoff = Backoff::new(RESEND_PAUSE_MAX);
-            self.next_correlation += 1;
-            self.bytes += bytes;
-            self.send_times.insert((now, correlation));
-            self.deadlines.insert((deadline, correlation));
-            self.queries
-                .insert(correlation, PendingQuery { kind, deadline, send_at: now, backoff });
-            return;
-        };
-        kind.fail(CallError::NotApplied { reason });
+        if let Some(reason) = self.exceeded_limit(bytes) {
+            return kind.fail(CallError::NotApplied { reason });
+        }
+        let correlation = self.next_correlation;
+        let backoff = Backoff::new(RESEND_PAUSE_MAX);
+        self.next_correlation += 1;
+        self.bytes += bytes;
+        self.send_times.insert((now, correlation));
+        self.deadlines.insert((deadline, correlation));
+        self.queries.insert(correlation, PendingQuery { kind, deadline, send_at: now, backoff });
+    }
+
+    /// Returns the limit that one more query with a payload of `bytes` would exceed. Commands have the same limits.
+    fn exceeded_limit(&self, bytes: usize) -> Option<NotAppliedReason> {
+        if bytes > COMMAND_BYTES_MAX {
+            return Some(NotAppliedReason::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX });
+        }
+        let count = self.queries.len();
+        if count >= SESSION_PENDING_MAX || self.bytes + bytes > SESSION_PENDING_BYTES_MAX {
+            return Some(NotAppliedReason::TooManyPending);
+        }
+        None
     }
 
     /// Returns true if the node owes an answer.
@@ -128,7 +136,11 @@ impl PendingQueries {
 
     /// Returns the next query to send, or `None` if there is nothing to send now.
     pub(super) fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
-        let (_, correlation) = *self.send_times.first().filter(|(send_at, _)| *send_at <= now)?;
+        let (send_at, correlation) = *self.send_times.first()?;
+        if send_at > now {
+            return None;
+        }
+        // The query stays pending, and is sent again if it has no answer by then.
         self.reschedule(correlation, now + self.request_timeout);
         Some(match &self.queries.get(&correlation)?.kind {
             QueryKind::Module { consistency, payload, .. } => ClientMessage::Query {
@@ -144,8 +156,8 @@ impl PendingQueries {
         })
     }
 
-    /// Handles the answer to a query. Returns where to reconnect if this node cannot serve the
-    /// session any more.
+    /// Handles the answer to a query: passes it to the caller, or schedules the query again after a pause. Returns
+    /// where to reconnect if this node cannot serve the session any more.
     pub(super) fn answered(
         &mut self,
         now: Instant,
@@ -158,31 +170,40 @@ impl PendingQueries {
         let QueryKind::Module { payload, .. } = &query.kind else { return None };
         let pause_min = match outcome {
             Outcome::NotLeader { leader } => return Some(RetryTarget::Leader(leader)),
+            // `Fenced` means that a newer connection of the session has replaced this one.
             Outcome::Fenced | Outcome::NoSession => return Some(RetryTarget::SameEndpoint),
             Outcome::Overloaded { retry_after_ms } => {
                 Duration::from_millis(u64::from(retry_after_ms)).min(RESEND_PAUSE_MAX)
             }
-            outcome => {
-                if let Some(result) = query_result(applied_index, outcome, payload.len()) {
-                    if let QueryKind::Module { reply, .. } = self.remove(correlation) {
-                        let _ = reply.send(result);
-                    }
+            outcome => match query_result(applied_index, outcome, payload.len()) {
+                Some(result) => {
+                    self.finish(correlation, result);
                     return None;
                 }
-                Duration::ZERO
-            }
+                // A temporary refusal, such as `Migrating`. Only the backoff decides the pause.
+                None => Duration::ZERO,
+            },
         };
         let pause = query.backoff.next(randomness).max(pause_min);
         self.reschedule(correlation, now + pause);
         None
     }
 
+    /// Removes a query for the module, and passes its result to the caller.
+    fn finish(&mut self, correlation: u64, result: Result<QueryAnswer, CallError>) {
+        if let QueryKind::Module { reply, .. } = self.remove(correlation) {
+            let _ = reply.send(result);
+        }
+    }
+
+    /// Passes the topology to its caller. Ignores an answer for which no topology request waits.
     pub(super) fn topology_answered(&mut self, nonce: Nonce, topology: Topology) {
         let correlation = nonce.get().cast_unsigned();
-        let query = self.queries.get(&correlation);
-        if query.is_some_and(|query| matches!(query.kind, QueryKind::Topology { .. }))
-            && let QueryKind::Topology { reply } = self.remove(correlation)
-        {
+        let Some(query) = self.queries.get(&correlation) else { return };
+        if !matches!(query.kind, QueryKind::Topology { .. }) {
+            return;
+        }
+        if let QueryKind::Topology { reply } = self.remove(correlation) {
             let _ = reply.send(Ok(topology));
         }
     }
@@ -195,10 +216,12 @@ impl PendingQueries {
         query.kind
     }
 
-    /// Returns the time of the next deadline, or of the next query to send. Queries that could be
-    /// sent already do not count, because they wait for the connection.
+    /// Returns the time of the next deadline, or of the next query to send. Queries that are already
+    /// due do not count: they wait for room in the connection, and not for a timer.
     pub(super) fn wake_at(&self, now: Instant, is_connected: bool) -> Option<Instant> {
-        let next_send = self.send_times.range((now, u64::MAX)..).next().filter(|_| is_connected);
+        // This sorts after every entry whose time is `now`, whatever its correlation number.
+        let after_now = (now, u64::MAX);
+        let next_send = if is_connected { self.send_times.range(after_now..).next() } else { None };
         next_send.into_iter().chain(self.deadlines.first()).map(|(at, _)| *at).min()
     }
 

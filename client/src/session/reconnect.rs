@@ -1,9 +1,9 @@
 //! Connecting, reconnecting, and the end of a session.
 //!
 //! An attempt opens a connection (`Connecting`), and asks the node for the session
-//! (`RequestingSession`). If it fails, the client tries the named leader or the next endpoint at once.
-//! When all endpoints have failed, it backs off (`Pausing`). At a follower that knows no reachable
-//! leader, it waits for the election (`AwaitingLeader`). Only `Ended` is final.
+//! (`RequestingSession`). If it fails, the client at once tries the leader that the node has named, or else the next
+//! endpoint. After a *round*, in which all endpoints have failed, it backs off (`Pausing`). At a follower that knows no
+//! reachable leader, it waits for the election (`AwaitingLeader`). Only `Ended` is final.
 
 use std::time::Duration;
 
@@ -65,6 +65,7 @@ impl Session {
         }
     }
 
+    /// Closes the connection, and fails all calls. The session stays, and a later `connect` continues it.
     pub(super) fn disconnect(&mut self) {
         if matches!(self.phase, SessionPhase::Disconnected | SessionPhase::Ended(_)) {
             return;
@@ -78,17 +79,22 @@ impl Session {
         }
     }
 
+    /// Fails all calls, and begins to close the session. `reply` is answered when the cluster has confirmed that, or at
+    /// the deadline.
     pub(super) fn close(&mut self, now: Instant, deadline: Instant, reply: CloseReply) {
         if self.has_ended() {
             let _ = reply.send(Ok(()));
             return;
         }
         if let Some(close) = &mut self.close {
-            return close.replies.push(reply);
+            // Share the result, and the deadline, of the call that is already waiting.
+            close.replies.push(reply);
+            return;
         }
         self.fail_calls(&SessionEndReason::Closed);
         self.close = Some(PendingClose { deadline, replies: vec![reply], is_sent: false });
         if matches!(self.phase, SessionPhase::Disconnected) {
+            // Closing an existing session needs a connection. If none was ever created, there is nothing to close.
             if self.credentials.is_some() {
                 self.open_connection(now);
             } else {
@@ -98,15 +104,17 @@ impl Session {
     }
 
     /// Ends the session for good. A pending call of [`Client::close`](crate::Client::close) gets
-    /// `closed` as its result.
-    pub(super) fn finish(&mut self, end: SessionEndReason, closed: Result<(), CloseError>) {
+    /// `close_result`.
+    pub(super) fn finish(&mut self, end: SessionEndReason, close_result: Result<(), CloseError>) {
         self.actions.push(SessionAction::Disconnect);
         self.fail_calls(&end);
         for (_, reply) in self.connect_waiters.drain(..) {
             let _ = reply.send(Err(ConnectError::NoSession { end: end.clone() }));
         }
-        for reply in self.close.take().into_iter().flat_map(|close| close.replies) {
-            let _ = reply.send(closed);
+        if let Some(close) = self.close.take() {
+            for reply in close.replies {
+                let _ = reply.send(close_result);
+            }
         }
         self.events = None;
         self.phase = SessionPhase::Ended(end);
@@ -136,6 +144,8 @@ impl Session {
         let nonce = randomness::nonce(&mut *self.randomness);
         let message = match self.credentials {
             Some(SessionCredentials { session, secret }) => {
+                // The newest message that the module has sent to this client. A cluster that does not know it has lost
+                // data.
                 let received = self.deliveries.newest();
                 ClientMessage::ContinueSession { session, secret, nonce, received }
             }
@@ -151,22 +161,24 @@ impl Session {
         self.phase = SessionPhase::RequestingSession { until, nonce, message };
     }
 
-    /// Stays connected to a node that does not lead, until it tells about a new leader. This spares
+    /// Stays connected to a follower until it announces a new leader, but at most for the longest backoff. This spares
     /// the cluster many connections during an election.
     pub(super) fn await_leader(&mut self, now: Instant) {
         let until = now + self.backoff.longest(&mut *self.randomness);
         self.phase = SessionPhase::AwaitingLeader { until };
     }
 
-    /// Tries the next node, because this one does not hear of a leader.
+    /// Tries the next node, because this follower has not announced a leader in time.
     pub(super) fn leave_follower(&mut self, now: Instant) {
+        // The wait has served as a pause, so a new round begins, in which the old leader may be tried again.
         self.endpoints.forget_unreachable_leader();
         self.failures = 0;
         let endpoint = self.endpoints.current().to_owned();
         self.retry(now, RetryTarget::NextEndpoint, AttemptError::NotLeader { endpoint });
     }
 
-    /// Asks a new leader for the session.
+    /// Asks a new leader for the session: at once if the client is connected to that node, and otherwise after a random
+    /// delay.
     pub(super) fn follow_new_leader(&mut self, now: Instant, leader: &Member) {
         if leader.client == self.endpoints.current() {
             return self.request_session(now);
@@ -194,6 +206,28 @@ impl Session {
     /// Reconnects after a failed attempt. Pauses after as many failures as there are endpoints.
     pub(super) fn retry(&mut self, now: Instant, target: RetryTarget, error: AttemptError) {
         tracing::debug!(%error, "connection attempt ended");
+        self.record_failure(error);
+        let must_pause = match target {
+            RetryTarget::NextEndpoint => {
+                self.endpoints.advance();
+                self.has_tried_all()
+            }
+            RetryTarget::Leader(leader) => {
+                self.endpoints.follow(leader.as_ref());
+                self.has_tried_all()
+            }
+            // The first retry at the same node needs no pause.
+            RetryTarget::SameEndpoint => self.failures > 1,
+            RetryTarget::SameEndpointLater => true,
+        };
+        if must_pause {
+            self.pause_before_next_round(now);
+        } else {
+            self.open_connection(now);
+        }
+    }
+
+    fn record_failure(&mut self, error: AttemptError) {
         // For a moment after the leader was killed, followers still name it. A failure to reach it does
         // not count, so that the client asks the others again without a backoff.
         let is_leader_gone =
@@ -205,38 +239,25 @@ impl Session {
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
             self.endpoints.connection_failed();
         }
-        let must_pause = match target {
-            RetryTarget::NextEndpoint => {
-                self.endpoints.advance();
-                self.has_tried_all()
-            }
-            RetryTarget::Leader(leader) => {
-                self.endpoints.follow(leader.as_ref());
-                self.has_tried_all()
-            }
-            RetryTarget::SameEndpoint => self.failures > 1,
-            RetryTarget::SameEndpointLater => true,
-        };
-        if must_pause {
-            let until = now + self.backoff.next(&mut *self.randomness);
-            // Try all endpoints again after the pause, since any of them may be the leader by then.
-            self.failures = 0;
-            self.open_timeout = (self.open_timeout * 2).min(self.config.attempt_timeout);
-            self.phase = SessionPhase::Pausing { until };
-            self.actions.push(SessionAction::Disconnect);
-        } else {
-            self.open_connection(now);
-        }
     }
 
-    /// Returns true if no endpoint is left to try. A leader that a node has named gets an extra
-    /// attempt.
+    fn pause_before_next_round(&mut self, now: Instant) {
+        let until = now + self.backoff.next(&mut *self.randomness);
+        // Try all endpoints again after the pause, since any of them may be the leader by then.
+        self.failures = 0;
+        self.open_timeout = (self.open_timeout * 2).min(self.config.attempt_timeout);
+        self.phase = SessionPhase::Pausing { until };
+        self.actions.push(SessionAction::Disconnect);
+    }
+
+    /// Returns true if this round is over. If the next endpoint is a leader that a node has named, the round gets one
+    /// more attempt for it.
     fn has_tried_all(&self) -> bool {
-        let extra_attempts = usize::from(self.endpoints.is_named_leader());
+        let extra_attempts = if self.endpoints.is_named_leader() { 1 } else { 0 };
         self.failures >= self.endpoints.len() + extra_attempts
     }
 
-    /// Starts with short pauses and timeouts again, because the node works.
+    /// Forgets all earlier failures. Called when the node has answered a command, a query or a keep-alive.
     pub(super) fn node_works(&mut self) {
         self.endpoints.forget_unreachable_leader();
         self.failures = 0;

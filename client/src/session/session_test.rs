@@ -1,4 +1,7 @@
 //! Tests of the session without I/O. Each test passes in events and time, and checks the frames.
+//!
+//! This file has their fixture, [`TestSession`], with which a test plays both the application and the nodes. A node
+//! *grants* the session when it accepts the client's request to create or continue it.
 
 mod calls;
 mod connection;
@@ -19,11 +22,20 @@ use crate::{AppliedCommand, CallRejection, NotAppliedReason, QueryAnswer, Seeded
 
 const SESSION: SessionId = SessionId([9; 16]);
 const SECRET: SessionSecret = SessionSecret([7; 32]);
+/// The two endpoints that the session knows.
 const A: &str = "tcp://a:1";
 const B: &str = "tcp://b:1";
+/// Time after which a call fails.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time after which an unanswered command or query is sent again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which the client gives up a node that does not answer its request for the session.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const SESSION_TIMEOUT_MS: u32 = 30_000;
+/// The first backoff is 100 ms, with a jitter of up to 25 %.
+const FIRST_BACKOFF_MAX: Duration = Duration::from_millis(125);
 
+/// The application's end of a command or query, at which its result arrives.
 type Call = oneshot::Receiver<Result<AppliedCommand, CallError>>;
 type Query = oneshot::Receiver<Result<QueryAnswer, CallError>>;
 
@@ -31,26 +43,27 @@ type Query = oneshot::Receiver<Result<QueryAnswer, CallError>>;
 struct TestSession {
     session: Session,
     now: Instant,
-    /// Generation that the node granted last.
+    /// Generation that the node granted last. Each connection of the session gets a higher one.
     generation: u64,
 }
 
 impl TestSession {
     fn new() -> Self {
-        Self::with(None)
+        Self::with_credentials(None)
     }
 
+    /// A session that continues that of an earlier process.
     fn resumed() -> Self {
-        Self::with(Some(SessionCredentials { session: SESSION, secret: SECRET }))
+        Self::with_credentials(Some(SessionCredentials { session: SESSION, secret: SECRET }))
     }
 
-    fn with(resume: Option<SessionCredentials>) -> Self {
+    fn with_credentials(resume: Option<SessionCredentials>) -> Self {
         let config = SessionConfig {
             endpoints: vec![A.into(), B.into()],
             capabilities: Capabilities::from_iter([("worker", "v1")]),
-            session_timeout_ms: 30_000,
+            session_timeout_ms: SESSION_TIMEOUT_MS,
             request_timeout: REQUEST_TIMEOUT,
-            attempt_timeout: Duration::from_secs(5),
+            attempt_timeout: ATTEMPT_TIMEOUT,
             resume,
         };
         let events = broadcast::Sender::new(1);
@@ -81,6 +94,7 @@ impl TestSession {
         answer
     }
 
+    /// Passes an event to the session. Then answers successful calls of `connect`, as the client's task does.
     fn event(&mut self, event: SessionEvent) {
         self.session.handle(self.now, event);
         for reply in self.session.take_connected_waiters() {
@@ -88,18 +102,19 @@ impl TestSession {
         }
     }
 
+    /// Takes the actions that the session has asked for since the last call.
     fn actions(&mut self) -> Vec<SessionAction> {
         self.session.take_actions()
     }
 
-    /// Returns the messages that the session sends now.
+    /// Lets the session send all that it has, and returns these messages. Nothing is sent without this call.
     fn sent(&mut self) -> Vec<ClientMessage> {
         std::iter::from_fn(|| self.session.next_frame(self.now))
             .map(|frame| ClientMessage::decode(&frame).unwrap())
             .collect()
     }
 
-    /// Returns the ids of the commands that the session sends now. Panics at other messages.
+    /// Like [`Self::sent`], but returns only the ids of the commands. Panics at other messages.
     #[track_caller]
     fn sent_ids(&mut self) -> Vec<u64> {
         let id = |message| match message {
@@ -109,11 +124,13 @@ impl TestSession {
         self.sent().into_iter().map(id).collect()
     }
 
+    /// Lets the session receive a message from the node.
     fn receive(&mut self, message: ServerMessage) {
         self.event(SessionEvent::Received(message.encode().unwrap()));
     }
 
-    /// Opens the connection, and grants the session that the client asks for.
+    /// Opens the connection, and grants the session that the client asks for. `last_executed` is the id of the last
+    /// command that the cluster has executed, or 0.
     #[track_caller]
     fn grant(&mut self, last_executed: u64) {
         self.event(SessionEvent::ConnectionOpened);
@@ -125,7 +142,7 @@ impl TestSession {
                 session: SESSION,
                 secret: SECRET,
                 generation,
-                timeout_ms: 30_000,
+                timeout_ms: SESSION_TIMEOUT_MS,
             },
             [ClientMessage::ContinueSession { nonce, session: SESSION, secret, .. }]
                 if *secret == SECRET =>
@@ -135,7 +152,7 @@ impl TestSession {
                     generation,
                     last_executed: RequestId(last_executed),
                     highest_lowest_pending: RequestId(0),
-                    timeout_ms: 30_000,
+                    timeout_ms: SESSION_TIMEOUT_MS,
                 }
             }
             other => panic!("unexpected messages: {other:?}"),
@@ -144,7 +161,8 @@ impl TestSession {
         assert_eq!(self.session.state(), ConnectionState::Connected);
     }
 
-    /// Opens the connection, and returns the nonce of the request for the session.
+    /// Opens the connection, and lets the client ask for the session, but does not answer. Returns the nonce that an
+    /// answer must repeat.
     #[track_caller]
     fn session_nonce(&mut self) -> Nonce {
         self.event(SessionEvent::ConnectionOpened);
@@ -157,6 +175,7 @@ impl TestSession {
         }
     }
 
+    /// Lets the node reject the request for the session that had this nonce.
     fn reject(&mut self, nonce: Nonce, reason: RejectReason) {
         let leader = None;
         let message = String::new();
@@ -179,6 +198,7 @@ impl TestSession {
         answer
     }
 
+    /// Asks for the outcome of an earlier command, as `Client::outcome` does.
     fn outcome(&mut self, id: u64) -> Call {
         let (reply, answer) = oneshot::channel();
         let deadline = self.now + CALL_TIMEOUT;
@@ -195,12 +215,15 @@ impl TestSession {
         answer
     }
 
+    /// Lets the node answer the command with the id `request`. A final outcome gets the invented log index
+    /// `100 + request`. A temporary refusal has none.
     fn answer(&mut self, request: u64, outcome: Outcome) {
         let commit_index = outcome.is_final().then_some(CommitIndex::from(100 + request));
         let request = RequestId(request);
         self.receive(ServerMessage::CommandResponse { request, commit_index, outcome });
     }
 
+    /// Lets the node answer a command with success. The response is the id.
     fn succeed(&mut self, request: u64) {
         self.answer(request, Outcome::Success { payload: request.to_be_bytes().to_vec() });
     }
@@ -215,11 +238,13 @@ impl TestSession {
         self.advance(wake_at - self.now);
     }
 
+    /// Lets the node close the connection, or the whole session, for this reason.
     fn closed(&mut self, reason: SessionCloseReason) {
         self.receive(ServerMessage::SessionClosed { reason, leader: None });
     }
 }
 
+/// Returns node 2, with this endpoint for clients.
 fn member(client: &str) -> Member {
     Member { node: NodeId(2), client: client.into(), admin: String::new() }
 }
@@ -233,6 +258,7 @@ fn applied(request: u64) -> Result<AppliedCommand, CallError> {
     })
 }
 
+/// The message for the command with the id `request`. `lowest_pending` is the smallest id without an outcome.
 fn command(request: u64, lowest_pending: u64, payload: &[u8]) -> ClientMessage {
     ClientMessage::Command {
         request: RequestId(request),

@@ -1,4 +1,4 @@
-//! A ZeroMQ connection to a node.
+//! A connection to a node over ZMTP, the wire protocol of ZeroMQ. `plain.rs` and `curve.rs` supply the handshake.
 
 use std::{io, pin::pin, time::Duration};
 
@@ -18,6 +18,7 @@ use tokio::{
 
 use super::NodeConnection;
 
+/// Free room in the buffer before each read from the socket.
 const READ_BYTES: usize = 16 << 10;
 
 /// Frames are collected for one write until they have this many bytes.
@@ -41,8 +42,10 @@ pub(super) struct ZmtpConnection {
 }
 
 impl ZmtpConnection {
-    /// Connects to `address`, and runs a handshake that begins with `output`. `advance` reads the
-    /// answers of the node, and appends those of the client.
+    /// Connects to `address`, and runs a handshake. `output` has the first bytes to send.
+    ///
+    /// After each read, `advance(input, output)` takes the node's bytes from `input`, and appends the client's reply to
+    /// `output`. It returns the codec once the handshake is complete.
     ///
     /// # Errors
     /// `UnexpectedEof` if the node closes the connection during the handshake, `Unsupported` if it
@@ -88,13 +91,13 @@ impl ZmtpConnection {
         frames_from_node: mpsc::Sender<Vec<u8>>,
     ) {
         let (read, write) = self.stream.split();
-        let mut receive = pin!(receive(read, self.decoder, self.input, frames_from_node));
+        let mut receiving = pin!(receive(read, self.decoder, self.input, frames_from_node));
         let ended = tokio::select! {
-            received = &mut receive => received,
+            received = &mut receiving => received,
             sent = send(write, self.encoder, frames_to_node) => match sent {
                 // Closing a socket with unread bytes resets the connection, and the node could lose
                 // the last frames. So let the node close it.
-                Ok(()) => timeout(CLOSE_TIMEOUT, receive).await.unwrap_or(Ok(())),
+                Ok(()) => timeout(CLOSE_TIMEOUT, receiving).await.unwrap_or(Ok(())),
                 Err(error) => Err(error),
             },
         };
@@ -113,7 +116,7 @@ async fn send(
     let mut output = BytesMut::new();
     while let Some(frame) = frames.recv().await {
         encoder.encode_message(&frame, Envelope::Bare, &mut output);
-        // Other tasks may be about to send frames. Let them run, until none has added one.
+        // Other tasks may be about to send frames. Yield to them, and batch their frames into this write.
         while output.len() < WRITE_BYTES {
             if frames.is_empty() {
                 yield_now().await;

@@ -52,7 +52,7 @@ impl CurveTransport {
     }
 }
 
-/// Reads the key in the first line of a file. The files of nodes have older keys on the following lines.
+/// Reads the key in the first line of a file. A node's file may have older keys on the following lines.
 fn read_key<K: std::str::FromStr<Err = KeyError>>(
     directory: &Path,
     name: &str,

@@ -1,4 +1,8 @@
-//! Transport without encryption, with DEALER sockets of the crate `zeromq`.
+//! Transport without encryption, with DEALER sockets of the crate `zeromq` ("the crate" below).
+//!
+//! Much of this file works around that crate. It hides why a connection cannot be opened, so `plain.rs`, our own
+//! implementation of the protocol, is used to find the cause. The crate's send queue is also too large, so a
+//! semaphore limits it.
 
 use std::{future, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
@@ -21,10 +25,10 @@ use super::{
     plain,
 };
 
-/// Time after which a second connection finds out why the first one is not open yet.
+/// If the connection is not open after this time, a second connection (the *probe*) looks for the cause.
 const PROBE_DELAY: Duration = Duration::from_millis(25);
 
-/// Size of the send queue of a socket. The crate's own limit is 100 000 frames of any length.
+/// Size of the send queue of a socket, in slots. The crate's own limit is 100 000 frames of any length.
 const QUEUE_SLOTS: u32 = 64;
 
 /// A frame takes one slot for each part of this length, and at most all slots.
@@ -50,7 +54,7 @@ impl Transport for ZmqTransport {
 
 /// Connects to `address`, which has the form `host:port`.
 async fn open(address: &str) -> io::Result<NodeConnection> {
-    // The crate would try the addresses of a host one by one, and wait long for a dead one.
+    // The crate would try the addresses of a host one by one, and wait a long time for a dead one.
     let attempts = lookup_host(address).await?.map(open_socket);
     match first_success(attempts).await {
         Some(Ok(connection)) => Ok(connection),
@@ -94,13 +98,16 @@ async fn open_socket(address: SocketAddr) -> io::Result<NodeConnection> {
     Ok(NodeConnection { outgoing, incoming })
 }
 
-/// Returns an error if waiting for the crate is useless, and never returns otherwise. The crate
-/// silently retries a refused connection, and waits for 64 bytes from a server of another protocol.
+/// Opens a second connection with our own handshake, and returns its error. Never returns if the node seems fine.
+///
+/// In two cases, the crate would keep waiting instead of failing: it silently retries a refused connection, and it
+/// waits for the 64 bytes of a greeting from a server that speaks another protocol.
 async fn probe(address: SocketAddr) -> io::Error {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 
     sleep(PROBE_DELAY).await;
-    // A node closes the probe if the first connection took its last free slot.
+    // The crate's connection may be the last one that the node's limit allows. The node then closes the probe, although
+    // nothing is wrong.
     let is_closed =
         |error: &io::Error| matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof);
     let error = plain::open(&address.to_string()).await.err();
@@ -110,7 +117,7 @@ async fn probe(address: SocketAddr) -> io::Error {
     }
 }
 
-/// Frame in the send queue of a socket. The crate drops it when it begins to write it.
+/// Frame in the send queue of a socket. The crate drops the frame when it begins to write it, which frees the slots.
 struct QueuedFrame {
     bytes: Vec<u8>,
     _slots: OwnedSemaphorePermit,
@@ -126,17 +133,18 @@ impl AsRef<[u8]> for QueuedFrame {
 async fn send(mut socket: DealerSendHalf, mut frames: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
     let queue = Arc::new(Semaphore::new(QUEUE_SLOTS as usize));
     while let Some(bytes) = frames.recv().await {
-        let slots = bytes.len().div_ceil(SLOT_BYTES).clamp(1, QUEUE_SLOTS as usize) as u32;
-        let slots = match Arc::clone(&queue).try_acquire_many_owned(slots) {
+        let needed = bytes.len().div_ceil(SLOT_BYTES).clamp(1, QUEUE_SLOTS as usize) as u32;
+        let slots = match Arc::clone(&queue).try_acquire_many_owned(needed) {
             Ok(slots) => slots,
-            Err(_) => timeout(WRITE_TIMEOUT, Arc::clone(&queue).acquire_many_owned(slots))
+            Err(_) => timeout(WRITE_TIMEOUT, Arc::clone(&queue).acquire_many_owned(needed))
                 .await?
                 .expect("the semaphore is never closed"),
         };
         let frame = QueuedFrame { bytes, _slots: slots };
         socket.send(Bytes::from_owner(frame).into()).await.map_err(io::Error::other)?;
     }
-    // Only an open socket reads, and a node may take the last frames only if its answers are read.
+    // All slots are free once the queue is empty. Returning earlier would also end `receive`, and a node whose answers
+    // are not read may stop reading the last frames.
     drop(timeout(CLOSE_TIMEOUT, queue.acquire_many(QUEUE_SLOTS)).await?);
     Ok(())
 }

@@ -23,9 +23,11 @@ pub(super) struct TypedAdapter<'a, J, R, H> {
     /// Returns the builder for a partition number.
     pub(super) builder: &'a (dyn Fn(u32) -> ClientBuilder + Send + Sync),
     pub(super) partition: u32,
+    /// The number of jobs that may run at the same time.
     pub(super) slots: usize,
     /// True if a signal stops the worker, so that a second signal ends the grace period.
     pub(super) handles_signals: bool,
+    /// The module's declaration of the jobs. Its methods with `__` are hidden from users, and exist for this file.
     pub(super) jobs: &'a TypedJobs<J, R>,
     pub(super) handler: &'a H,
 }
@@ -56,6 +58,8 @@ where
     async fn open_session(&self) -> Result<Client, ConnectError> {
         let name = self.name();
         loop {
+            // The capabilities tell the module which jobs this session takes, that it confirms each job before it
+            // begins, and how many it takes at a time.
             let builder = (self.builder)(self.partition)
                 .capability(WORK_ON, name)
                 .capability(CONFIRMS_CAPABILITY, "yes")
@@ -80,10 +84,12 @@ where
     async fn run_job(&self, client: &Client, job: DecodedJob<J>) -> Result<(), ConnectError> {
         let DecodedJob { attempt, payload } = job;
         let reporter = self.reporter(client, &attempt);
+        // The module may have given the job to another worker in the meantime.
         if !reporter.confirm().await {
             return Ok(());
         }
 
+        // Run the handler, and renew the lease meanwhile. If a renewal fails, the handler is dropped.
         let handling = async { (self.handler)(payload?, attempt).await };
         let mut reports = tokio::select! {
             biased;
@@ -105,7 +111,7 @@ where
         Ok(())
     }
 
-    /// The running jobs have as much time as they need, unless a second signal arrives.
+    /// Runs while the worker stops. The running jobs have as much time as they need, unless a second signal arrives.
     async fn grace_period(&self, client: &Client, requests: &mut ServerRequests) {
         tokio::select! {
             () = self.hold_new_jobs(client, requests) => {}
@@ -142,8 +148,10 @@ impl<J: Payload, R: Payload, H> TypedAdapter<'_, J, R, H> {
         }
     }
 
-    /// Renews the leases of the jobs that arrive while the worker stops, but does not start them. An
-    /// expired lease would cost such a job an attempt, and closing the session does not. Never returns.
+    /// Renews the leases of the jobs that arrive while the worker stops, but does not start them. Never returns.
+    ///
+    /// If such a lease expired, the module would count a failed attempt. Instead, the job goes back to the module when
+    /// the session is closed, which does not count as an attempt.
     async fn hold_new_jobs(&self, client: &Client, requests: &mut ServerRequests) {
         let mut renewals = FuturesUnordered::new();
         loop {

@@ -1,9 +1,12 @@
 //! Reports: the commands with which a worker tells the module about a job.
 //!
-//! A worker confirms a job before it begins, renews the lease while it works, and finally reports a
-//! result or a failure. [`TypedReporter`] sends the reports of typed jobs, which
-//! docs/internals/module-abi.md specifies. `quorate work` also has a [`Reporter`] for modules that
-//! define their own commands for this.
+//! A worker confirms a job before it begins, renews its *lease* (the time for which it may keep the job) while it
+//! works, and finally reports a result or a failure.
+//!
+//! The module may send a job as an *offer*, which it withdraws unless the worker confirms it within a few seconds.
+//!
+//! [`TypedReporter`] sends the reports of typed jobs, which docs/internals/module-abi.md specifies. `quorate work` also
+//! has a [`Reporter`] for modules that define their own commands for this.
 
 use std::time::Duration;
 
@@ -13,13 +16,13 @@ use tokio::time::sleep;
 
 use crate::{CallError, CallRejection, Client, NotAppliedReason};
 
-/// Time for which a report waits for a leader. No session lasts longer without one.
+/// Time for which a report waits for a leader. No session lasts longer than this without a leader.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Time before a report is sent again, if the client has too many pending commands.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
 const RENEWALS_PER_LEASE: u32 = 3;
 
-/// Sends the reports with which a worker keeps one attempt at a job.
+/// Sends the reports with which a worker holds on to a job during one attempt.
 pub trait Reporter {
     /// Returns the time after which the worker loses the job, unless it renews the lease.
     fn lease(&self) -> Duration;
@@ -63,7 +66,7 @@ pub struct TypedReporter<'a> {
     pub job: u64,
     /// Number of the attempt, from 1.
     pub attempt: u32,
-    /// True if the module withdraws the job unless the worker confirms it within a few seconds.
+    /// True if the job is an offer, which the worker must confirm.
     pub is_offer: bool,
     /// Length of the lease.
     pub lease_seconds: u32,
@@ -96,12 +99,13 @@ impl TypedReporter<'_> {
         match self.send(&mut JobReports::begun(self.name, self.job)).await {
             Ok(()) => true,
             Err(error) if is_not_assigned(&error) => {
-                // The module sends no more jobs until the worker reports that it is ready. That
-                // fails only if the session has ended, or after a rollback of the module.
+                // After a missed offer, the module sends no more jobs until the worker reports that it is ready. An
+                // error of that report is ignored: either the session has ended, or the module was rolled back.
                 let _ = self.send(&mut JobReports::ready(self.name, self.job)).await;
                 false
             }
-            // After a rollback, the module may not know offers. A renewal also shows who has the job.
+            // The module may have been rolled back to a version without offers. Ask with a renewal instead, which
+            // succeeds only if this worker has the job.
             Err(_) => self.renew().await.is_ok(),
         }
     }
@@ -119,8 +123,8 @@ impl Reporter for TypedReporter<'_> {
         if self.attempt == 1 {
             return true;
         }
-        // A worker that was blocked for a whole lease gets the same job again. The result of its
-        // earlier attempt may have ended the job since then, so check that the job still exists.
+        // This worker may have made the previous attempt too. If it was blocked until the lease expired, the module has
+        // sent it the job again. Its late result may then have finished the job. A renewal shows if that has happened.
         match self.renew().await {
             Ok(()) => true,
             Err(error) => !is_not_assigned(&error),

@@ -1,4 +1,8 @@
-//! [`Client`] and its builder.
+//! Tests [`Client`] and its builder against the fake nodes of `support.rs`, with a paused clock.
+//!
+//! `connected()` returns a client, the node at the other end of its connection, and a channel with the nodes of later
+//! connections. `node.serve()` echoes each payload, and gives the command with the id `n` the log index `10 + n`.
+//! A *request* is a message from the module to the client, which the cluster repeats until it is acknowledged.
 
 use std::time::Duration;
 
@@ -55,6 +59,7 @@ async fn only_dropped_requests_are_delivered_again() {
         created_at: 5,
         payload: vec![id],
     };
+    // The repeat of request 1 is not delivered.
     for id in [1, 1, 2] {
         node.send(request(id)).await;
     }
@@ -62,6 +67,7 @@ async fn only_dropped_requests_are_delivered_again() {
     assert_eq!((first.id, first.payload.as_slice()), (RequestId(1), [1].as_slice()));
     let second = StreamExt::next(&mut requests).await.unwrap();
     assert_eq!(second.id, RequestId(2));
+    // Request 2 is dropped without an acknowledgement, so its repeat is delivered.
     drop(second);
     first.ack();
     let up_to = RequestId(1);
@@ -103,6 +109,7 @@ async fn idle_client_sends_keep_alives_and_leaves_a_silent_node() {
     }
     assert_eq!(*client.state().borrow(), ConnectionState::Connected);
     assert!(nodes.try_recv().is_err());
+    // The node answers no more keep-alives, so the client connects to the next one.
     let mut next = nodes.recv().await.unwrap();
     assert_eq!(next.endpoint, "tcp://b:1");
     next.grant().await;

@@ -1,4 +1,4 @@
-//! The public API against nodes that the tests play.
+//! Tests the public API of the client. No cluster runs: the tests play the nodes themselves.
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 

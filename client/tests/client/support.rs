@@ -32,6 +32,7 @@ impl Transport for MemoryTransport {
         &self,
         endpoint: String,
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+        // Each direction holds only 4 frames, so that a test can fill the connection.
         let (to_node, incoming) = mpsc::channel(4);
         let (outgoing, from_node) = mpsc::channel(4);
         self.accepted.send(TestNode { endpoint, incoming, outgoing }).unwrap();
@@ -112,6 +113,7 @@ pub(crate) fn session_grant(asked: ClientMessage, last_executed: RequestId) -> S
     }
 }
 
+/// The only member of the fake cluster.
 pub(crate) fn member() -> Member {
     Member { node: NodeId(1), client: "tcp://a:1".into(), admin: "http://a:2".into() }
 }

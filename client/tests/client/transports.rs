@@ -1,4 +1,7 @@
-//! Both transports without encryption, against servers that are no plain node, or a slow one.
+//! Tests the two transports without encryption, `ZmqTransport` and `PlainTransport`, over real sockets.
+//!
+//! Both speak ZMTP, the wire protocol of ZeroMQ. The other end is the listener of a real node, a server of a different
+//! protocol, or a [`Peer`], with which a test plays the node by hand.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -26,7 +29,8 @@ async fn listen() -> (TcpListener, String) {
     (listener, endpoint)
 }
 
-fn node(security: ServerSecurity) -> (ZmtpServer, mpsc::Receiver<ConnectionEvent>) {
+/// Starts the ZeroMQ listener of a real node.
+fn start_node(security: ServerSecurity) -> (ZmtpServer, mpsc::Receiver<ConnectionEvent>) {
     let (_, security) = watch::channel(Arc::new(security));
     let address = "127.0.0.1:0".parse().unwrap();
     ZmtpServer::bind(address, Config::default(), security, Spawner::current()).unwrap()
@@ -42,7 +46,7 @@ async fn assert_fails(endpoint: &str, kind: io::ErrorKind, text: &str) {
     }
 }
 
-/// Node's end of a connection, which reads only when the test says so.
+/// The node's end of a connection. It reads only when the test says so.
 struct Peer {
     stream: TcpStream,
     decoder: TrafficDecoder,
@@ -50,6 +54,7 @@ struct Peer {
 }
 
 impl Peer {
+    /// Runs the node's side of the ZMTP handshake.
     async fn shake_hands(mut stream: TcpStream) -> Self {
         let mut input = BytesMut::new();
         let mut output = BytesMut::new();
@@ -65,6 +70,7 @@ impl Peer {
         }
     }
 
+    /// Lets `transport` connect to a new peer. Returns the client's end of the connection, and the peer.
     async fn connect(transport: &dyn Transport) -> (NodeConnection, Self) {
         let (listener, endpoint) = listen().await;
         let peer = async { Self::shake_hands(listener.accept().await.unwrap().0).await };
@@ -80,7 +86,7 @@ impl Peer {
             {
                 return Some(payload.into());
             }
-            self.input.reserve(1 << 16);
+            self.input.reserve(64 << 10);
             if self.stream.read_buf(&mut self.input).await.unwrap() == 0 {
                 return None;
             }
@@ -88,11 +94,13 @@ impl Peer {
     }
 }
 
-/// Sends frames of `bytes` bytes until the connection takes no more. Returns their number.
+/// Sends frames of `bytes` bytes until one is not accepted within 200 ms, and returns how many were accepted. Each
+/// frame is filled with its number. Panics if the transport queues more frames than it should.
 async fn fill(connection: &NodeConnection, bytes: usize) -> usize {
+    // The kernel's socket buffers take up to 8 MiB. The rest is a margin.
+    const BUFFERED_BYTES_MAX: usize = 12 << 20;
+    let frames_max = NodeConnection::FRAMES_QUEUED_MAX + BUFFERED_BYTES_MAX / bytes;
     for sent in 0.. {
-        // Socket buffers take up to 8 MiB, and the channel to the transport takes its frames.
-        let frames_max = NodeConnection::FRAMES_QUEUED_MAX + (12 << 20) / bytes;
         assert!(sent <= frames_max, "the transport took {sent} frames of {bytes} bytes");
         let sending = connection.outgoing.send(vec![sent as u8; bytes]);
         match timeout(Duration::from_millis(200), sending).await {
@@ -116,7 +124,7 @@ async fn refused_connection_is_an_error() {
 async fn error_says_that_the_node_requires_encryption() {
     let keys = vec![SecretKey::generate()];
     let (node, _events) =
-        node(ServerSecurity { keys, clients: BTreeSet::new(), accepts_plain: false });
+        start_node(ServerSecurity { keys, clients: BTreeSet::new(), accepts_plain: false });
     let endpoint = format!("tcp://{}", node.local_address());
     assert_fails(&endpoint, io::ErrorKind::Unsupported, "only encrypted connections").await;
 }
@@ -127,6 +135,7 @@ async fn error_says_that_the_server_speaks_another_protocol() {
     let closed = (io::ErrorKind::UnexpectedEof, "closed the connection".to_owned());
     let http = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
     let tls_alert = b"\x15\x03\x03\0\x02\x02\x32";
+    // Each case has the bytes that the server sends, whether it then closes the connection, and the expected error.
     for (answer, closes, (kind, text)) in [
         (&http[..], true, &not_zmtp),
         (tls_alert, true, &not_zmtp),
@@ -135,6 +144,7 @@ async fn error_says_that_the_server_speaks_another_protocol() {
     ] {
         let (listener, endpoint) = listen().await;
         let server = tokio::spawn(async move {
+            // Keeps the sockets, because dropping one would close its connection.
             let mut streams = Vec::new();
             while let Ok((mut stream, _)) = listener.accept().await {
                 let _ = stream.write_all(answer).await;
@@ -151,7 +161,7 @@ async fn error_says_that_the_server_speaks_another_protocol() {
 
 #[tokio::test]
 async fn host_name_reaches_a_node_at_one_of_its_addresses() {
-    let (node, _events) = node(ServerSecurity::plain());
+    let (node, _events) = start_node(ServerSecurity::plain());
     for transport in TRANSPORTS {
         let endpoint = format!("tcp://localhost:{}", node.local_address().port());
         timeout(DEADLINE, transport.connect(endpoint)).await.unwrap().unwrap();
@@ -163,6 +173,8 @@ async fn slow_node_with_room_for_one_connection_is_reached() {
     let (listener, endpoint) = listen().await;
     let node = async {
         let (first, _) = listener.accept().await.unwrap();
+        // Delay the handshake until `ZmqTransport` opens a second connection, the probe, to find out why it is slow.
+        // Close the probe, as a node at its limit of connections does. The first connection must still succeed.
         let (mut probe, _) = listener.accept().await.unwrap();
         probe.shutdown().await.unwrap();
         probe.read_to_end(&mut Vec::new()).await.unwrap();
@@ -194,6 +206,7 @@ async fn connection_ends_if_the_node_does_not_read() {
     for transport in TRANSPORTS {
         let (mut connection, _peer) = Peer::connect(transport).await;
         fill(&connection, 64 << 10).await;
+        // With a paused clock, tokio skips ahead to the next timer. The transport must give up within the hour.
         tokio::time::pause();
         tokio::select! {
             frame = connection.incoming.recv() => assert_eq!(frame, None),
@@ -207,6 +220,7 @@ async fn connection_ends_if_the_node_does_not_read() {
 async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
     for transport in TRANSPORTS {
         let (mut connection, mut peer) = Peer::connect(transport).await;
+        // A short ZMTP frame has the flags 0, the length 1, and its one byte.
         let frames: Vec<u8> = (0..200).flat_map(|number| [0, 1, number]).collect();
         peer.stream.write_all(&frames).await.unwrap();
         drop(peer);
@@ -220,6 +234,7 @@ async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
 #[tokio::test]
 async fn plain_transport_ends_the_connection_at_a_frame_that_is_too_long() {
     let (mut connection, mut peer) = Peer::connect(&PlainTransport).await;
+    // The flag 2 marks a long ZMTP frame, whose length has eight bytes. This one announces a petabyte.
     let header = [&[2][..], &(1_u64 << 50).to_be_bytes()].concat();
     peer.stream.write_all(&header).await.unwrap();
     assert_eq!(timeout(DEADLINE, connection.incoming.recv()).await, Ok(None));

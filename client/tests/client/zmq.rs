@@ -1,4 +1,4 @@
-//! The default transport against a ZeroMQ ROUTER socket.
+//! Tests a client with its default transport against a ZeroMQ ROUTER socket, on which the test plays the node.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Router {
         self.socket.send(envelope).await.unwrap();
     }
 
-    /// Grants the session that the client asks for.
+    /// Grants the session that the client asks for. For a continued session, reports that command 1 was executed.
     async fn grant(&mut self) {
         let (envelope, asked) = self.receive().await;
         self.send(envelope, session_grant(asked, RequestId(1))).await;
@@ -65,11 +65,11 @@ async fn session_survives_the_loss_of_its_node() {
     let builder = Client::builder([first.endpoint.clone(), second.endpoint.clone()]);
     let (client, ()) = tokio::join!(builder.connect(), first.grant());
     let client = client.unwrap();
-    // Longer than a TCP segment and a short ZMTP frame.
+    // The payload needs many TCP segments, and the long form of a ZMTP frame.
     let payload: Vec<u8> = (0..1_000_000_u32).map(|n| n.to_le_bytes()[0]).collect();
     let (applied, ()) = tokio::join!(client.call_bytes(payload.clone()), first.echo());
     assert_eq!(applied.unwrap().response, payload);
-    // The client notices this at once, without a timeout.
+    // The first node goes away. The client notices that without a timeout, and continues its session at the second.
     drop(first);
     second.grant().await;
     let (applied, ()) = tokio::join!(client.call_bytes(vec![2]), second.echo());

@@ -1,5 +1,6 @@
-/* Compiles and loads the bundle. One instance compiles it and another one loads the bytecode, so that the
- * memory of a module has nothing of the parser in it.
+/* Compiles and loads the *bundle*, which is all JavaScript of a module in one script. This happens during the
+ * build (snapshot.mjs). One instance compiles it and another one loads the bytecode, so that the memory of a module
+ * has nothing of the parser in it.
  *
  * QuickJS gives each function a copy of its source, which includes that of its inner functions. Here all
  * functions share one copy, and have only a reference: SOURCE_MARK, an offset, a space and a length.
@@ -63,7 +64,7 @@ static JSValue function_to_string(JSContext *ctx, JSValueConst self, int count, 
 static JSValue run_bundle(JSContext *ctx, uint8_t *bytecode, size_t length) {
     JS_SetPropertyStr(ctx, ctx->function_proto, "toString", JS_NewCFunction(ctx, function_to_string, "toString", 0));
     JSValue function = JS_ReadObject(ctx, bytecode, length, JS_READ_OBJ_BYTECODE);
-    /* Freed memory becomes a part of the module too. */
+    /* Freed memory is saved in the module too, so clear it. */
     memset(bytecode, 0, length);
     free(bytecode);
     return JS_IsException(function) ? function : JS_EvalFunction(ctx, function);

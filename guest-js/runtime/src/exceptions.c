@@ -1,10 +1,14 @@
-/* Ends a call after an exception, and translates positions in the bundle to positions in the source. */
+/* Ends a call after an exception, and translates positions in the bundle (the one script with all JavaScript of a
+ * module) to positions in the author's source files. runtime.c includes this file.
+ */
 
 /* File name of the bundle in stack traces. */
 #define BUNDLE "quorate:bundle"
-/* A node truncates longer messages. */
+/* The limit of the whole report. A node would truncate a longer one. */
 #define TEXT_BYTES_MAX 4096
+/* The limit of the error's own message, which leaves room in the report for the stack. */
 #define MESSAGE_BYTES_MAX 2048
+/* The number of stack frames that a report shows. */
 #define FRAMES_MAX 8
 
 /* Who has written a file. The library includes the globals that the build supplies. */
@@ -72,8 +76,9 @@ static Position find_position(uint32_t line, uint32_t column) {
     return position;
 }
 
-/* Reads `quorate:bundle:LINE:COLUMN`. */
+/* Reads `quorate:bundle:LINE:COLUMN`, moves `at` past it, and returns the position in the source. */
 static Position take_position(const char **at) {
+    /* `sizeof` counts the zero at the end of the name, so this also skips the colon. */
     *at += sizeof(BUNDLE);
     uint32_t line = take_decimal(at);
     if (**at == ':') ++*at;
@@ -93,8 +98,11 @@ static void add_translated_to_report(const char *text, size_t length) {
     add_to_report(text, end - text);
 }
 
-/* Adds the frames of a stack trace, which has lines such as `    at NAME (POSITION)`. Returns the innermost
- * one. Without libraries, these are the author's frames, and the frame of a package that has failed.
+/* Reads a stack trace, which has lines such as `    at NAME (POSITION)`. Returns the innermost frame that is shown, and
+ * adds its callers to the report: `; called from a.ts:3, b.ts:7`.
+ *
+ * The author's frames are always shown. A frame in a package is shown only if it would be the first one.
+ * `with_libraries` shows all frames that have a source.
  */
 static Position add_frames_to_report(const char *stack, bool with_libraries) {
     Position innermost = {0};
@@ -115,6 +123,7 @@ static Position add_frames_to_report(const char *stack, bool with_libraries) {
     return innermost;
 }
 
+/* Ends the call with a message, but without a position. */
 static _Noreturn void fail(const char *message) { abort_call(message, strlen(message), "", 0, 0); }
 
 /* Ends the call with the message in `report`, and the stack of `error`. */
@@ -122,12 +131,13 @@ static _Noreturn void fail_at(JSValueConst error) {
     JSValue stack = JS_IsObject(error) ? JS_GetProperty(context, error, JS_ATOM_stack) : JS_UNDEFINED;
     const char *trace = JS_IsString(stack) ? JS_ToCString(context, stack) : NULL;
     Position position = trace ? add_frames_to_report(trace, false) : (Position){0};
+    /* If no frame is in the author's code or in a package, show those of the library. */
     if (trace && !position.source_line) position = add_frames_to_report(trace, true);
     const char *file = position.source_line ? source_map.names + position.name : "";
     abort_call(report.bytes, report.length, file, strlen(file), position.source_line);
 }
 
-/* Ends the call. Unlike an exception, this cannot be caught. */
+/* Ends the call with a message and the current stack. Unlike an exception, this cannot be caught. */
 static _Noreturn void fail_here(const char *message) {
     JS_ThrowPlainError(context, "%s", message);
     JSValue error = JS_GetException(context);
@@ -137,6 +147,7 @@ static _Noreturn void fail_here(const char *message) {
     fail_at(error);
 }
 
+/* Ends the call with `preface`, followed by the message and the stack of a thrown value. */
 static _Noreturn void fail_with_error(const char *preface, JSValueConst error) {
     const char *message = JS_ToCString(context, error);
     if (!message) message = "an exception that cannot be shown";
@@ -147,6 +158,7 @@ static _Noreturn void fail_with_error(const char *preface, JSValueConst error) {
     fail_at(error);
 }
 
+/* Ends the call with the exception that is pending in QuickJS. */
 static _Noreturn void fail_with_exception(void) {
     JSValue error = JS_GetException(context);
     /* QuickJS throws null if it has no memory for an error. */

@@ -1,18 +1,33 @@
-/* The functions of host.d.ts. QuickJS fills missing arguments with `undefined`. */
+/* The functions that JavaScript can call. host.d.ts documents them, and `host_functions` at the end lists them.
+ * QuickJS fills missing arguments with `undefined`.
+ *
+ * runtime.c includes this file, and defines `call`, the state of the running call. The *input* of a call begins with a
+ * *header*, which has the time, the log position, a random seed and the session. `call.rest` is the input after it.
+ * `store_*`, `session_client`, `emit_effect` and `log_line` are imports from the node.
+ *
+ * JavaScript holds bytes as a string with one character for each. bytes.c has the helpers for that: `to_bytes` returns
+ * such a string, `str8` points to its bytes, and `release` frees it, or does nothing for NULL. `reserve` empties a
+ * buffer and makes room in it. A result is written to the buffer `encoded`, and `take_encoded` turns it into a string.
+ *
+ * A helper that returns -1, NULL or JS_EXCEPTION has thrown an exception. A `require_*` that fails ends the whole call.
+ */
 
 #define HOST_FUNCTION(name)                                                                                \
     static JSValue host_##name(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments)
 
 #define KEY_BYTES_MAX 1024
 #define VALUE_BYTES_MAX (1 << 20)
-/* Room for the results of one scan, unless the first entry is larger. */
+/* One scan gets this much room for each entry that it asks for, and at most SCAN_BYTES_MAX. */
 #define SCAN_BYTES_PER_ENTRY 256
 #define SCAN_BYTES_MAX (64 << 10)
 #define SESSION_BYTES 16
+/* The two bytes that end a string in a key. */
+#define STRING_KEY_END "\0\1"
 
 /* The result of a read from the store. */
 static DynBuf fetched;
 
+/* Returns a part of the input. The arguments are an offset, and perhaps a length. */
 static JSValue input_part(JSContext *ctx, JSValueConst *arguments, bool is_json) {
     if (!call.rest) fail_here(ONLY_IN_HANDLERS("the input exists"));
     uint32_t offset, length;
@@ -40,6 +55,10 @@ HOST_FUNCTION(session) {
     return header()->has_session ? new_bytes(ctx, header()->session, SESSION_BYTES) : JS_UNDEFINED;
 }
 
+/* Calls `arguments[0]` with `arguments[1]`. That function must be pure: it may use neither the time, random numbers nor
+ * the store. All of these need the header, so it is hidden meanwhile. `require_header` then fails with `call.impurity`,
+ * the message in `arguments[2]`.
+ */
 HOST_FUNCTION(call_pure) {
     const Header *outer = call.header;
     const JSValue *outer_impurity = call.impurity;
@@ -55,36 +74,44 @@ HOST_FUNCTION(random_bytes) {
     uint32_t length;
     if (to_size(ctx, arguments[0], &length)) return JS_EXCEPTION;
     reserve(&encoded, length);
-    while (encoded.size < length && !encoded.error)
-        dbuf_put(&encoded, &(uint64_t){next_random()}, min_uint32(8, length - encoded.size));
+    while (encoded.size < length && !encoded.error) {
+        uint64_t bits = next_random();
+        dbuf_put(&encoded, &bits, min_uint32(sizeof(bits), length - encoded.size));
+    }
     return take_encoded(ctx);
 }
 
-/* The host would trap too, but without the position in the source. */
-static bool is_too_long(JSContext *ctx, const char *subject, size_t length, size_t max) {
+/* Throws, and returns true, if `length` exceeds `max`. The node would trap too, but not name the source line. */
+static bool throw_if_too_long(JSContext *ctx, const char *subject, size_t length, size_t max) {
     if (length > max) JS_ThrowRangeError(ctx, "a %s has %zu bytes, at most %zu are allowed", subject, length, max);
     return length > max;
 }
 
 static void require_store(void) { require_header(ONLY_IN_HANDLERS("the data exists")); }
 
+/* Converts an argument to a key for the store. The caller releases it. */
 static JSString *to_key(JSContext *ctx, JSValueConst value) {
     require_store();
     JSString *key = to_bytes(ctx, value);
-    if (!key || !is_too_long(ctx, "key", key->len, KEY_BYTES_MAX)) return key;
+    if (!key) return NULL;
+    if (!throw_if_too_long(ctx, "key", key->len, KEY_BYTES_MAX)) return key;
     release(ctx, key);
     return NULL;
 }
 
 #define FETCH_FAILED -2
 
-/* Reads a value into `fetched`. Returns its length, or -1 if there is no such key. */
+/* Reads a value into `fetched`. Returns its length, -1 if there is no such key, or FETCH_FAILED after an exception. */
 static int64_t fetch(JSContext *ctx, JSValueConst key_value) {
     JSString *key = to_key(ctx, key_value);
     if (!key) return FETCH_FAILED;
     int64_t length = store_get(str8(key), key->len, fetched.buf, fetched.allocated_size);
     bool has_room = length <= (int64_t)fetched.allocated_size;
-    if (!has_room && (has_room = !reserve(&fetched, length))) store_get(str8(key), key->len, fetched.buf, length);
+    /* If the value did not fit, the node has written nothing. Grow the buffer, and read again. */
+    if (!has_room) {
+        has_room = reserve(&fetched, length) == 0;
+        if (has_room) store_get(str8(key), key->len, fetched.buf, length);
+    }
     release(ctx, key);
     if (!has_room) JS_ThrowOutOfMemory(ctx);
     return has_room ? length : FETCH_FAILED;
@@ -102,13 +129,15 @@ HOST_FUNCTION(get_json) { return read_value(ctx, arguments[0], true); }
 HOST_FUNCTION(has) {
     JSString *key = to_key(ctx, arguments[0]);
     if (!key) return JS_EXCEPTION;
+    /* With a capacity of 0, the node copies nothing, and only returns the length of the value. */
     bool exists = store_get(str8(key), key->len, fetched.buf, 0) >= 0;
     release(ctx, key);
     return js_bool(exists);
 }
 
 static JSValue write_value(JSContext *ctx, JSValueConst key_value, const uint8_t *value, size_t length) {
-    JSString *key = is_too_long(ctx, "value", length, VALUE_BYTES_MAX) ? NULL : to_key(ctx, key_value);
+    if (throw_if_too_long(ctx, "value", length, VALUE_BYTES_MAX)) return JS_EXCEPTION;
+    JSString *key = to_key(ctx, key_value);
     if (!key) return JS_EXCEPTION;
     store_put(str8(key), key->len, value, length);
     release(ctx, key);
@@ -139,7 +168,8 @@ HOST_FUNCTION(delete_range) {
     require_store();
     uint32_t limit;
     if (to_size(ctx, arguments[2], &limit)) return JS_EXCEPTION;
-    JSString *start = to_bytes(ctx, arguments[0]), *end = start ? to_bytes(ctx, arguments[1]) : NULL;
+    JSString *start = to_bytes(ctx, arguments[0]);
+    JSString *end = start ? to_bytes(ctx, arguments[1]) : NULL;
     JSValue result = JS_EXCEPTION;
     if (end) result = js_uint32(store_delete_range(str8(start), start->len, str8(end), end->len, limit));
     release(ctx, start);
@@ -147,27 +177,34 @@ HOST_FUNCTION(delete_range) {
     return result;
 }
 
+/* Reads up to `limit` entries of the store, and returns them as `[key, value, key, value, ...]`. */
 static JSValue scan(JSContext *ctx, JSString *start, JSString *end, uint32_t flags, uint32_t limit) {
-    /* Not the size of the buffer: then the number of entries would depend on earlier calls. */
-    int64_t capacity = min_int64((int64_t)limit * SCAN_BYTES_PER_ENTRY + KEY_BYTES_MAX, SCAN_BYTES_MAX), found;
+    /* The node stops when the capacity is used up. The actual size of `fetched` depends on earlier calls, which differ
+     * from node to node. So the capacity is computed from `limit` alone, to keep the result deterministic.
+     */
+    int64_t capacity = min_int64((int64_t)limit * SCAN_BYTES_PER_ENTRY + KEY_BYTES_MAX, SCAN_BYTES_MAX);
+    int64_t found;
     do {
         if (reserve(&fetched, capacity)) return JS_ThrowOutOfMemory(ctx);
         found = store_scan(str8(start), start->len, str8(end), end->len, flags, limit, fetched.buf, capacity);
+        /* If not even the first entry fits, the result is the size that it needs, negated. Try again with that. */
         capacity = -found;
     } while (found < 0);
 
     JSValue list = JS_NewArray(ctx);
     if (JS_IsException(list)) return list;
     const uint8_t *at = fetched.buf;
+    /* The low 32 bits of `found` count the entries. Each is: key length (u32), value length (u32), key, value. */
     for (uint32_t entries = (uint32_t)found; entries; entries--) {
         uint32_t lengths[] = {get_u32(at), get_u32(at + 4)};
         at += sizeof(lengths);
-        for (size_t i = 0; i < countof(lengths); at += lengths[i++]) {
+        for (size_t i = 0; i < countof(lengths); i++) {
             JSValue part = new_bytes(ctx, at, lengths[i]);
             if (JS_IsException(part) || add_fast_array_element(ctx, JS_VALUE_GET_OBJ(list), part, JS_PROP_THROW) < 0) {
                 JS_FreeValue(ctx, list);
                 return JS_EXCEPTION;
             }
+            at += lengths[i];
         }
     }
     return list;
@@ -177,7 +214,8 @@ HOST_FUNCTION(scan) {
     require_store();
     uint32_t flags, limit;
     if (to_size(ctx, arguments[2], &flags) || to_size(ctx, arguments[3], &limit)) return JS_EXCEPTION;
-    JSString *start = to_bytes(ctx, arguments[0]), *end = start ? to_bytes(ctx, arguments[1]) : NULL;
+    JSString *start = to_bytes(ctx, arguments[0]);
+    JSString *end = start ? to_bytes(ctx, arguments[1]) : NULL;
     JSValue result = end ? scan(ctx, start, end, flags, limit) : JS_EXCEPTION;
     release(ctx, start);
     release(ctx, end);
@@ -189,6 +227,7 @@ HOST_FUNCTION(session_client) {
     JSString *session = to_bytes(ctx, arguments[0]);
     if (!session) return JS_EXCEPTION;
     bool is_valid = session->len == SESSION_BYTES;
+    /* The name of a client has at most 32 bytes, so it always fits. */
     int64_t length = is_valid ? session_client(str8(session), fetched.buf, fetched.allocated_size) : -1;
     release(ctx, session);
     if (!is_valid) return JS_ThrowRangeError(ctx, "a session has 16 bytes");
@@ -210,6 +249,7 @@ HOST_FUNCTION(log) {
     if (to_size(ctx, arguments[0], &level)) return JS_EXCEPTION;
     const char *text = JS_ToCStringLen(ctx, &length, arguments[1]);
     if (!text) return JS_EXCEPTION;
+    /* Copy the text into the buffer `report`. Positions in a stack trace become those in the source files. */
     report.length = 0;
     add_translated_to_report(text, length);
     JS_FreeCString(ctx, text);
@@ -225,18 +265,22 @@ HOST_FUNCTION(to_utf8) {
 HOST_FUNCTION(to_string_key) {
     reserve(&encoded, 0);
     if (put_string(ctx, arguments[0], ESCAPE_KEY)) return JS_EXCEPTION;
-    dbuf_put(&encoded, "\0\1", 2);
+    dbuf_put(&encoded, STRING_KEY_END, 2);
     return take_encoded(ctx);
 }
 
 HOST_FUNCTION(to_json) { return encode_json(ctx, arguments[0]) ? JS_EXCEPTION : take_encoded(ctx); }
 
+/* Returns `undefined` for a value that is nested too deeply, even if its encoding has also failed. The encoder records
+ * the deepest level in `levels_met`.
+ */
 HOST_FUNCTION(to_json_within) {
     uint32_t levels_max;
     if (to_size(ctx, arguments[1], &levels_max)) return JS_EXCEPTION;
     levels_met = 0;
     bool has_failed = encode_json(ctx, arguments[0]);
     if (levels_met <= levels_max) return has_failed ? JS_EXCEPTION : take_encoded(ctx);
+    /* Discard the pending exception. */
     if (has_failed) JS_FreeValue(ctx, JS_GetException(ctx));
     return JS_UNDEFINED;
 }
@@ -252,6 +296,7 @@ static JSValue decode(JSContext *ctx, JSValueConst value, bool is_json) {
 HOST_FUNCTION(from_utf8) { return decode(ctx, arguments[0], false); }
 HOST_FUNCTION(from_json) { return decode(ctx, arguments[0], true); }
 
+/* Converts an argument to the width of an integer, in bytes. */
 static int to_width(JSContext *ctx, JSValueConst value, uint32_t *width) {
     if (to_size(ctx, value, width)) return -1;
     if (1 <= *width && *width <= 8) return 0;
@@ -259,7 +304,7 @@ static int to_width(JSContext *ctx, JSValueConst value, uint32_t *width) {
     return -1;
 }
 
-/* Reverses the lowest `width` bytes. */
+/* Reverses the lowest `width` bytes. WebAssembly is little-endian, so this converts to big-endian and back. */
 static uint64_t reverse_bytes(uint64_t bits, uint32_t width) { return bswap64(bits) >> (64 - 8 * width); }
 
 static uint64_t sign_bit(uint32_t width) { return 1ull << (8 * width - 1); }
@@ -278,11 +323,12 @@ HOST_FUNCTION(to_integer_key) {
     bool is_signed = JS_ToBool(ctx, arguments[2]);
     if (to_width(ctx, arguments[1], &width) || to_integer(ctx, arguments[0], width, is_signed, &bits))
         return JS_EXCEPTION;
+    /* Big-endian, with the sign bit flipped, so that keys sort like their numbers. */
     bits = reverse_bytes(is_signed ? bits ^ sign_bit(width) : bits, width);
     return new_bytes(ctx, &bits, width);
 }
 
-/* Reads the integer that the arguments `bytes`, `offset` and `width` describe, little-endian. */
+/* Reads a little-endian integer. `arguments` has the bytes, the offset and the width, in this order. */
 static int read_integer(JSContext *ctx, JSValueConst *arguments, uint32_t *width, uint64_t *bits) {
     uint32_t offset;
     if (to_size(ctx, arguments[1], &offset) || to_width(ctx, arguments[2], width)) return -1;
@@ -307,9 +353,11 @@ HOST_FUNCTION(from_integer_key) {
     uint64_t bits;
     if (read_integer(ctx, arguments, &width, &bits)) return JS_EXCEPTION;
     bits = reverse_bytes(bits, width);
+    /* Flipping the sign bit has added its value to the number. Subtracting it also extends the sign to 64 bits. */
     return JS_ToBool(ctx, arguments[3]) ? new_signed(ctx, bits - sign_bit(width)) : new_unsigned(ctx, bits);
 }
 
+/* The host functions that end in `_as`, and `input_call`. They use the helpers above. */
 #include "shapes.c"
 
 typedef struct {

@@ -1,15 +1,25 @@
 /* JSON as serde_json reads and writes it. The functions of QuickJS round wide integers, accept strings that
  * Rust refuses, and take several times as long.
+ *
+ * The entry points are `encode_json` and `decode_json`. Functions `put_*` append to the buffer `encoded` (bytes.c), and
+ * return -1 after they have thrown an exception. Functions `take_*` advance a `JsonReader` past what they find, and
+ * `read_*` build a value.
+ *
+ * `reserve(&encoded, 0)` empties that buffer, which the readers also use as scratch space. If it cannot grow, it only
+ * sets a flag, and `finish_encoding` throws later.
  */
 
 /* The limit of serde_json. */
 #define JSON_DEPTH_MAX 127
-/* A bigint takes quadratic time. A longer integer is too large for a float too. */
+/* The longest integer. Parsing a bigint takes quadratic time, and a longer integer is too large even for a float. */
 #define INTEGER_CHARACTERS_MAX 310
+/* This many digits always fit into an int64_t. */
+#define INT64_DIGITS 18
 
-/* The most levels that any JSON has had since this was reset. */
+/* The deepest nesting that was seen since `toJsonWithin` (host.c) last reset this. */
 static uint32_t levels_met;
 
+/* Call this before entering an array or object that has `depth` others around it. Throws if that is too deep. */
 static int check_depth(JSContext *ctx, int depth) {
     levels_met = max_uint32(levels_met, depth + 1);
     if (js_check_stack_overflow(ctx->rt, 0)) {
@@ -49,8 +59,11 @@ static int put_temporary(JSContext *ctx, JSValue text, bool is_quoted) {
     return result;
 }
 
-static int put_property(JSContext *ctx, JSShapeProperty *shape, JSProperty *property, int depth) {
-    if (shape->flags & JS_PROP_TMASK) return throw_type_error(ctx, "JSON has no getters");
+/* QuickJS keeps the name and flags of a property in a JSShapeProperty, and its value in a JSProperty. */
+static bool is_plain_value(JSShapeProperty *descriptor) { return !(descriptor->flags & JS_PROP_TMASK); }
+
+static int put_property(JSContext *ctx, JSShapeProperty *descriptor, JSProperty *property, int depth) {
+    if (!is_plain_value(descriptor)) return throw_type_error(ctx, "JSON has no getters");
     return put_json(ctx, property->u.value, depth);
 }
 
@@ -64,28 +77,34 @@ static int put_array(JSContext *ctx, JSObject *array, int depth) {
             if (put_json(ctx, array->u.array.u.values[i], depth)) return -1;
             continue;
         }
+        /* A sparse array stores its elements as properties. A hole becomes null. */
         JSProperty *property;
-        JSShapeProperty *shape = find_own_property(&property, array, __JS_AtomFromUInt32(i));
-        if (shape ? put_property(ctx, shape, property, depth) : put_json(ctx, JS_NULL, depth)) return -1;
+        JSShapeProperty *descriptor = find_own_property(&property, array, __JS_AtomFromUInt32(i));
+        if (descriptor ? put_property(ctx, descriptor, property, depth) : put_json(ctx, JS_NULL, depth)) return -1;
     }
     dbuf_putc(&encoded, ']');
     return 0;
+}
+
+/* Returns false for a property that is deleted, is not enumerable, has a symbol as its name, or is undefined. */
+static bool appears_in_json(JSContext *ctx, JSShapeProperty *descriptor, JSProperty *property) {
+    if (descriptor->atom == JS_ATOM_NULL || !(descriptor->flags & JS_PROP_ENUMERABLE)) return false;
+    if (JS_AtomGetKind(ctx, descriptor->atom) != JS_ATOM_KIND_STRING) return false;
+    return !is_plain_value(descriptor) || !JS_IsUndefined(property->u.value);
 }
 
 static int put_fields(JSContext *ctx, JSObject *object, int depth) {
     dbuf_putc(&encoded, '{');
     bool is_first = true;
     for (int i = 0; i < object->shape->prop_count; i++) {
-        JSShapeProperty *shape = &get_shape_prop(object->shape)[i];
+        JSShapeProperty *descriptor = &get_shape_prop(object->shape)[i];
         JSProperty *property = &object->prop[i];
-        if (shape->atom == JS_ATOM_NULL || !(shape->flags & JS_PROP_ENUMERABLE)) continue;
-        if (JS_AtomGetKind(ctx, shape->atom) != JS_ATOM_KIND_STRING) continue;
-        if (!(shape->flags & JS_PROP_TMASK) && JS_IsUndefined(property->u.value)) continue;
+        if (!appears_in_json(ctx, descriptor, property)) continue;
         if (!is_first) dbuf_putc(&encoded, ',');
         is_first = false;
-        if (put_temporary(ctx, JS_AtomToString(ctx, shape->atom), true)) return -1;
+        if (put_temporary(ctx, JS_AtomToString(ctx, descriptor->atom), true)) return -1;
         dbuf_putc(&encoded, ':');
-        if (put_property(ctx, shape, property, depth)) return -1;
+        if (put_property(ctx, descriptor, property, depth)) return -1;
     }
     dbuf_putc(&encoded, '}');
     return 0;
@@ -102,7 +121,8 @@ static int put_json(JSContext *ctx, JSValueConst value, int depth) {
     if (JS_IsBigInt(value)) {
         size_t start = encoded.size;
         if (put_temporary(ctx, JS_ToString(ctx, value), false)) return -1;
-        return encoded.size - start <= INTEGER_CHARACTERS_MAX ? 0 : throw_type_error(ctx, "a bigint is too long for JSON");
+        bool fits = encoded.size - start <= INTEGER_CHARACTERS_MAX;
+        return fits ? 0 : throw_type_error(ctx, "a bigint is too long for JSON");
     }
     if (JS_IsBool(value) || JS_IsNull(value) || JS_IsUndefined(value)) {
         dbuf_putstr(&encoded, !JS_IsBool(value) ? "null" : JS_VALUE_GET_BOOL(value) ? "true" : "false");
@@ -124,7 +144,8 @@ static int put_json(JSContext *ctx, JSValueConst value, int depth) {
 /* Leaves the JSON in `encoded`. */
 static int encode_json(JSContext *ctx, JSValueConst value) {
     reserve(&encoded, 0);
-    return put_json(ctx, value, 0) || finish_encoding(ctx) ? -1 : 0;
+    if (put_json(ctx, value, 0)) return -1;
+    return finish_encoding(ctx);
 }
 
 typedef struct {
@@ -151,6 +172,7 @@ static void skip_blanks(JsonReader *reader) {
     for (uint8_t next; (next = peek(reader)) == ' ' || next == '\n' || next == '\r' || next == '\t';) reader->at++;
 }
 
+/* As `take`, after any blanks. */
 static bool take_token(JsonReader *reader, uint8_t byte) {
     skip_blanks(reader);
     return take(reader, byte);
@@ -179,7 +201,7 @@ static int take_code_unit(JsonReader *reader) {
     return unit;
 }
 
-/* Reads what follows a backslash. Returns -1 if it is invalid. */
+/* Reads what follows a backslash, and returns its character. Returns -1 if it is invalid. */
 static int take_escape(JsonReader *reader) {
     static const char letters[] = "\"\\/bfnrt", special[] = "\"\\/\b\f\n\r\t";
     const char *found = memchr(letters, peek(reader), sizeof(letters) - 1);
@@ -189,6 +211,7 @@ static int take_escape(JsonReader *reader) {
     }
     int first = take(reader, 'u') ? take_code_unit(reader) : -1;
     if (first < 0 || !is_surrogate(first)) return first;
+    /* A character above U+FFFF is written as two escapes: a high surrogate, and then a low one. */
     int second = is_hi_surrogate(first) && take_word(reader, "\\u", 2) ? take_code_unit(reader) : -1;
     return second >= 0 && is_lo_surrogate(second) ? (int)from_surrogate(first, second) : -1;
 }
@@ -200,12 +223,13 @@ static void skip_plain(JsonReader *reader) {
     reader->at = at;
 }
 
-/* Reads a string behind its first quote. */
+/* Reads a string. The caller has taken its opening quote. */
 static JSValue read_string(JsonReader *reader) {
     const uint8_t *begin = reader->at;
     skip_plain(reader);
     size_t length = reader->at - begin;
     if (take(reader, '"')) return new_bytes(reader->ctx, begin, length);
+    /* The string has escapes or other than ASCII characters, so collect its UTF-8 in the buffer. */
     reserve(&encoded, 0);
     dbuf_put(&encoded, begin, length);
     while (!take(reader, '"')) {
@@ -224,7 +248,9 @@ static JSValue read_string(JsonReader *reader) {
     return JS_NewStringLen(reader->ctx, (const char *)encoded.buf, encoded.size);
 }
 
-/* Reads the name of a field behind its first quote. Known names need no allocation. */
+/* Reads the name of a field, after its opening quote, as an interned string. A name that QuickJS has interned already
+ * needs no allocation. Returns JS_ATOM_NULL after an exception.
+ */
 static JSAtom read_name(JsonReader *reader) {
     const uint8_t *begin = reader->at;
     skip_plain(reader);
@@ -235,6 +261,7 @@ static JSAtom read_name(JsonReader *reader) {
     return JS_IsException(name) ? JS_ATOM_NULL : JS_NewAtomStr(reader->ctx, JS_VALUE_GET_STRING(name));
 }
 
+/* An integer that a double cannot hold exactly becomes a bigint. */
 static no_inline JSValue read_number(JsonReader *reader) {
     const uint8_t *begin = reader->at;
     bool is_negative = take(reader, '-');
@@ -247,11 +274,12 @@ static no_inline JSValue read_number(JsonReader *reader) {
         if (!take_digits(reader)) return invalid_json(reader, "invalid number");
     }
     bool is_integer = reader->at == integer_end && integer_end - begin <= INTEGER_CHARACTERS_MAX;
-    if (is_integer && integer_end - digits <= 18) {
+    if (is_integer && integer_end - digits <= INT64_DIGITS) {
         int64_t value = 0;
         while (digits < integer_end) value = 10 * value + (*digits++ - '0');
         return is_negative && !value ? js_float64(-0.0) : new_signed(reader->ctx, is_negative ? -value : value);
     }
+    /* The parsers of QuickJS need a string that ends with a zero byte. */
     reserve(&encoded, 0);
     dbuf_put(&encoded, begin, reader->at - begin);
     dbuf_putc(&encoded, 0);
@@ -281,7 +309,7 @@ static int read_field(JsonReader *reader, JSValueConst object, int depth) {
     return result;
 }
 
-/* Reads an array or object behind its first bracket. */
+/* Reads an array or object. The caller has taken its opening bracket. */
 static JSValue read_container(JsonReader *reader, uint8_t closing, int depth) {
     JSContext *ctx = reader->ctx;
     if (depth == JSON_DEPTH_MAX) return invalid_json(reader, "more than 127 levels");
@@ -289,7 +317,9 @@ static JSValue read_container(JsonReader *reader, uint8_t closing, int depth) {
     bool is_array = closing == ']';
     JSValue container = is_array ? JS_NewArray(ctx) : JS_NewObject(ctx);
     if (JS_IsException(container) || take_token(reader, closing)) return container;
-    while ((is_array ? read_element(reader, container, depth + 1) : read_field(reader, container, depth + 1)) >= 0) {
+    for (;;) {
+        int result = is_array ? read_element(reader, container, depth + 1) : read_field(reader, container, depth + 1);
+        if (result < 0) break;
         if (take_token(reader, closing)) return container;
         if (take(reader, ',')) continue;
         invalid_json(reader, "`,` is expected");
@@ -303,6 +333,7 @@ static JSValue read_json(JsonReader *reader, int depth) {
     if (take_token(reader, '"')) return read_string(reader);
     if (take(reader, '{')) return read_container(reader, '}', depth);
     if (take(reader, '[')) return read_container(reader, ']', depth);
+    /* Letters come after the digits in ASCII, so a number skips these comparisons. */
     if (peek(reader) > '9') {
         if (take_word(reader, "null", 4)) return JS_NULL;
         if (take_word(reader, "true", 4)) return JS_TRUE;

@@ -1,10 +1,10 @@
-/* The runtime of modules in JavaScript: QuickJS, and the exports of docs/module-abi.md.
+/* The runtime of modules in JavaScript: QuickJS, and the exports of docs/internals/module-abi.md.
  *
- * build.mjs loads a module's code with the exports `build_*`, and saves the memory. So a new instance
+ * snapshot.mjs loads a module's code with the exports `build_*`, and saves the memory. So a new instance
  * starts with the code loaded.
  *
- * All parts are one translation unit with QuickJS. Its public API has no access to the bytes of a string,
- * or to the fields of an object without a copy.
+ * All parts are one translation unit with QuickJS, because they use its internals. Its public API reaches the
+ * bytes of a string and the fields of an object only through a copy.
  */
 
 #include "quickjs.c"
@@ -28,6 +28,7 @@ IMPORT(abort)
 _Noreturn void abort_call(const void *message, size_t length, const void *file, size_t file_length,
                           uint32_t line);
 
+/* The start of the input of a call. `index` and `position` locate the operation in the log, and `tag` is its kind. */
 typedef struct __attribute__((packed)) {
     uint64_t time_us;
     uint64_t index;
@@ -43,13 +44,16 @@ static JSContext *context;
 
 /* The call that is running. */
 static struct {
-    /* NULL during the build, in the two JSON functions, and within `callPure`. */
+    /* NULL where code has no time, random numbers or store: during the build, in the exports `quorate_payload_*_json`,
+     * and in a function that must be pure, such as that of an index. The library runs those with `callPure` (host.c).
+     */
     const Header *header;
-    /* Within `callPure`: the message for code that needs the header. */
+    /* Within `callPure`: the message with which the call fails if the function needs the header. */
     const JSValue *impurity;
     /* The input behind the header, followed by a zero byte. NULL during the build. */
     const uint8_t *rest;
     size_t rest_length;
+    /* The state of the random generator (system.c). */
     uint64_t random[2];
 } call;
 
@@ -61,15 +65,16 @@ static struct {
 #include "system.c"
 #include "host.c"
 
-/* The linker reserves 256 KiB. The rest is for C functions that do not check the stack. */
+/* The stack for JavaScript. The linker reserves 256 KiB. The rest is for C functions that do not check the stack. */
 #define STACK_BYTES (232 << 10)
-/* Allocations before the first search for cycles. A search writes to every page of the heap. */
+/* Bytes that may be allocated before the first garbage collection, which writes to every page of the heap. */
 #define GC_DELAY_BYTES (2 << 20)
-/* QuickJS asks once in 10,000 calls and jumps whether it should stop. */
+/* Limits top-level code. QuickJS polls the interrupt handler once in every 10,000 calls and jumps. */
 #define BUILD_POLLS_MAX 5000
+/* The initial size of the buffers for inputs, encodings and reads from the store. */
 #define BUFFER_BYTES 2048
 
-/* X(name, has a header) */
+/* The exports that JavaScript can handle, as X(name, whether its input has a header). */
 #define HANDLERS(X)                                                                                        \
     X(quorate_apply, true)                                                                                 \
     X(quorate_init, true)                                                                                  \
@@ -84,27 +89,33 @@ static struct {
     X(_quorate_user_query, true)
 
 static DynBuf input;
-/* The host reads it after the call, so the next call frees it. */
+/* The result of the last call. The host reads it after the call, so only the next call frees it. */
 static JSValue outcome = JS_UNDEFINED;
+/* The module, as its top-level code has passed it to `register` (host.d.ts). It is undefined before that call, and null
+ * once the build has read it.
+ */
 static JSValue registration = JS_UNDEFINED;
 
-static uint64_t pair(const void *pointer, size_t length) {
+/* Returns the result of an export: the pointer in the upper 32 bits, and the length in the lower ones. */
+static uint64_t pack_slice(const void *pointer, size_t length) {
     return (uint64_t)(uintptr_t)pointer << 32 | length;
 }
 
 EXPORT(quorate_abi_v1) void quorate_abi_v1(void) {}
 
+/* Returns the buffer into which the host writes the input. `dispatch` needs one more byte, for a closing zero. */
 EXPORT(quorate_alloc) void *quorate_alloc(size_t length) {
     return length == SIZE_MAX || reserve(&input, length + 1) ? NULL : input.buf;
 }
 
+/* Runs the handler of an export. An input without a header begins with one byte, the kind of its payload. */
 static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, size_t length) {
-    size_t skipped = has_header ? sizeof(Header) : 1;
-    if (length < skipped) fail("the input is too short");
+    size_t header_length = has_header ? sizeof(Header) : 1;
+    if (length < header_length) fail("the input is too short");
     bytes[length] = 0;
     call.header = has_header ? (const Header *)bytes : NULL;
-    call.rest = bytes + skipped;
-    call.rest_length = length - skipped;
+    call.rest = bytes + header_length;
+    call.rest_length = length - header_length;
     if (has_header) seed_random();
 
     JS_FreeValue(context, outcome);
@@ -116,9 +127,10 @@ static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, 
     if (!result) fail_with_exception();
     JS_FreeValue(context, returned);
     outcome = JS_MKPTR(JS_TAG_STRING, result);
-    return pair(str8(result), result->len);
+    return pack_slice(str8(result), result->len);
 }
 
+/* Defines an export, and the variable for its handler, which `keep_handlers` sets. */
 #define DEFINE_EXPORT(name, has_header)                                                                    \
     static JSValue handler_##name;                                                                         \
     EXPORT(name) uint64_t name(uint8_t *bytes, size_t length) {                                            \
@@ -126,6 +138,7 @@ static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, 
     }
 HANDLERS(DEFINE_EXPORT)
 
+/* Implements `register`. Only top-level code may call it, and only once. */
 static JSValue host_register(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments) {
     if (call.rest || !JS_IsUndefined(registration))
         return JS_ThrowTypeError(ctx, "the module is registered already");
@@ -133,17 +146,20 @@ static JSValue host_register(JSContext *ctx, JSValueConst self, int count, JSVal
     return JS_UNDEFINED;
 }
 
-static JSValue checked(JSValue value) {
+/* Ends the build if `value` is an exception. */
+static JSValue or_fail(JSValue value) {
     if (JS_IsException(value)) fail_with_exception();
     return value;
 }
 
+/* The interrupt handler while top-level code runs. */
 static int limit_top_level(JSContext *ctx, void *opaque) {
     static int polls;
     if (++polls == BUILD_POLLS_MAX) fail_here("top-level code runs too long; it may be an endless loop");
     return 0;
 }
 
+/* Creates the runtime of QuickJS and `context`, with the built-in objects and the global `quorateHost`. */
 static void create_context(void) {
     /* By default, QuickJS does not know the size of a large allocation here, and would collect too late. */
     JSMallocFunctions allocator = def_malloc_funcs;
@@ -152,19 +168,19 @@ static void create_context(void) {
     JS_SetMaxStackSize(runtime, STACK_BYTES);
     watch_promises(runtime);
     JSContext *ctx = context = JS_NewContextRaw(runtime);
-    /* Without WeakRef and `performance`, which show the garbage collector and a clock. */
+    /* Without WeakRef and `performance`, which would expose the garbage collector and a clock. */
     if (JS_AddIntrinsicBaseObjects(ctx) || JS_AddIntrinsicDate(ctx) || JS_AddIntrinsicEval(ctx) ||
         JS_AddIntrinsicRegExp(ctx) || JS_AddIntrinsicJSON(ctx) || JS_AddIntrinsicProxy(ctx) ||
         JS_AddIntrinsicMapSet(ctx) || JS_AddIntrinsicTypedArrays(ctx) || JS_AddIntrinsicPromise(ctx) ||
         JS_AddIntrinsicAToB(ctx))
         fail_with_exception();
-    /* The default of 10 can end within the library. */
+    /* With the default of 10 frames, a stack trace can end before it reaches the author's code. */
     ctx->error_stack_trace_limit = js_int32(32);
 
-    JSValue math = checked(JS_GetPropertyStr(ctx, ctx->global_obj, "Math"));
+    JSValue math = or_fail(JS_GetPropertyStr(ctx, ctx->global_obj, "Math"));
     JS_SetPropertyStr(ctx, math, "random", JS_NewCFunction(ctx, math_random, "random", 0));
     JS_FreeValue(ctx, math);
-    JSValue host = checked(JS_NewObject(ctx));
+    JSValue host = or_fail(JS_NewObject(ctx));
     for (size_t i = 0; i < countof(host_functions); i++) {
         const HostFunction *entry = &host_functions[i];
         JS_SetPropertyStr(ctx, host, entry->name, JS_NewCFunction(ctx, entry->function, entry->name, entry->arguments));
@@ -174,13 +190,14 @@ static void create_context(void) {
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
 }
 
-/* Gives each size of allocation an arena that is almost empty, and is never freed. Then the objects of a
- * call share a few pages, and no call has to set up an arena.
+/* QuickJS takes small allocations from arenas, each of which has blocks of one size. This gives each size an arena that
+ * is almost empty, and is never freed. Then the objects of a call share a few pages, and no call sets up an arena.
  */
 static void prepare_arenas(JSRuntime *runtime) {
     for (int i = 0; i < JS_ARENA_BLOCK_SIZE_COUNT; i++) {
         struct list_head *arenas = &runtime->arena_state.free_arena_list[i];
         size_t size = arena_block_sizes[i] - sizeof(JSMallocBlockHeader);
+        /* Fill the arenas that have room. The next block then begins a new arena, and keeps it alive. */
         while (!list_empty(arenas) && js_arena_malloc(runtime, size)) continue;
         js_arena_malloc(runtime, size);
     }
@@ -188,7 +205,7 @@ static void prepare_arenas(JSRuntime *runtime) {
 
 EXPORT(build_allocate) void *build_allocate(size_t length) { return calloc(length, 1); }
 
-/* `source` ends with a zero byte. */
+/* Sets the bundled JavaScript, which ends with a zero byte, and its source map. */
 EXPORT(build_set_source)
 void build_set_source(const char *source, const Position *table, size_t count, const char *names) {
     bundle_source = source;
@@ -199,10 +216,54 @@ void build_set_source(const char *source, const Position *table, size_t count, c
 EXPORT(build_compile) uint64_t build_compile(size_t length) {
     create_context();
     const uint8_t *bytecode = compile_bundle(context, &length);
-    return pair(bytecode, length);
+    return pack_slice(bytecode, length);
 }
 
-/* Runs the top-level code. Returns the description of the module as JSON. */
+/* Runs the top-level code and its pending jobs. Fails unless it has registered a module. */
+static void run_top_level(JSContext *ctx, uint8_t *bytecode, size_t length) {
+    JS_SetInterruptHandler(ctx->rt, limit_top_level, NULL);
+    JS_FreeValue(ctx, or_fail(run_bundle(ctx, bytecode, length)));
+    for (int done; (done = JS_ExecutePendingJob(ctx->rt, &(JSContext *){NULL}));)
+        if (done < 0) fail_with_exception();
+    check_promises(ctx);
+    JS_SetInterruptHandler(ctx->rt, NULL, NULL);
+    JS_DeleteProperty(ctx, ctx->global_obj, JS_NewAtom(ctx, "quorateHost"), 0);
+    if (!JS_IsObject(registration)) fail("the code has registered no module");
+}
+
+/* Sets the handler of each export from the object `exports`, and lists the exports that have one in `names`. */
+static void keep_handlers(JSContext *ctx, JSValueConst exports, JSValueConst names) {
+    uint32_t count = 0;
+#define KEEP_HANDLER(name, has_header)                                                                     \
+    handler_##name = or_fail(JS_GetPropertyStr(ctx, exports, #name));                                      \
+    if (!JS_IsUndefined(handler_##name))                                                                   \
+        JS_SetPropertyUint32(ctx, names, count++, JS_NewString(ctx, #name));
+    HANDLERS(KEEP_HANDLER)
+}
+
+/* Consumes `registration`: keeps its handlers, and leaves the description of the module in `encoded`, as JSON. */
+static void take_registration(JSContext *ctx) {
+    JSValue description = or_fail(JS_NewObject(ctx)), names_of_exports = or_fail(JS_NewArray(ctx));
+    JSValue exports = or_fail(JS_GetPropertyStr(ctx, registration, "exports"));
+    keep_handlers(ctx, exports, names_of_exports);
+    JS_SetPropertyStr(ctx, description, "exports", names_of_exports);
+    JS_SetPropertyStr(ctx, description, "quickjs", JS_NewString(ctx, JS_GetVersion()));
+    const char *sections[] = {"manifest", "schema"};
+    for (size_t i = 0; i < countof(sections); i++) {
+        /* As text, so that wide integers stay exact. */
+        JSValue section = or_fail(JS_GetPropertyStr(ctx, registration, sections[i]));
+        if (encode_json(ctx, section)) fail_with_exception();
+        JS_FreeValue(ctx, section);
+        JS_SetPropertyStr(ctx, description, sections[i], or_fail(new_text(ctx, encoded.buf, encoded.size)));
+    }
+    if (encode_json(ctx, description)) fail_with_exception();
+    JS_FreeValue(ctx, description);
+    JS_FreeValue(ctx, exports);
+    JS_FreeValue(ctx, registration);
+    registration = JS_NULL;
+}
+
+/* Loads the module, and prepares the heap for the snapshot. Returns the description of the module as JSON. */
 EXPORT(build_load) uint64_t build_load(uint8_t *bytecode, size_t length) {
     DynBuf *buffers[] = {&input, &encoded, &fetched};
     for (size_t i = 0; i < countof(buffers); i++) {
@@ -211,43 +272,13 @@ EXPORT(build_load) uint64_t build_load(uint8_t *bytecode, size_t length) {
     }
     create_context();
     JSContext *ctx = context;
-    JS_SetInterruptHandler(ctx->rt, limit_top_level, NULL);
-    JS_FreeValue(ctx, checked(run_bundle(ctx, bytecode, length)));
-    for (int done; (done = JS_ExecutePendingJob(ctx->rt, &(JSContext *){NULL}));)
-        if (done < 0) fail_with_exception();
-    check_promises(ctx);
-    JS_SetInterruptHandler(ctx->rt, NULL, NULL);
-    JS_DeleteProperty(ctx, ctx->global_obj, JS_NewAtom(ctx, "quorateHost"), 0);
-    if (!JS_IsObject(registration)) fail("the code has registered no module");
-
-    JSValue description = checked(JS_NewObject(ctx)), names_of_exports = checked(JS_NewArray(ctx));
-    JSValue exports = checked(JS_GetPropertyStr(ctx, registration, "exports"));
-    uint32_t kept = 0;
-#define FIND_HANDLER(name, has_header)                                                                     \
-    handler_##name = checked(JS_GetPropertyStr(ctx, exports, #name));                                      \
-    if (!JS_IsUndefined(handler_##name))                                                                   \
-        JS_SetPropertyUint32(ctx, names_of_exports, kept++, JS_NewString(ctx, #name));
-    HANDLERS(FIND_HANDLER)
-    JS_SetPropertyStr(ctx, description, "exports", names_of_exports);
-    JS_SetPropertyStr(ctx, description, "quickjs", JS_NewString(ctx, JS_GetVersion()));
-    const char *sections[] = {"manifest", "schema"};
-    for (size_t i = 0; i < countof(sections); i++) {
-        /* As text, so that wide integers stay exact. */
-        JSValue section = checked(JS_GetPropertyStr(ctx, registration, sections[i]));
-        if (encode_json(ctx, section)) fail_with_exception();
-        JS_FreeValue(ctx, section);
-        JS_SetPropertyStr(ctx, description, sections[i], checked(new_text(ctx, encoded.buf, encoded.size)));
-    }
-    if (encode_json(ctx, description)) fail_with_exception();
-    JS_FreeValue(ctx, description);
-    JS_FreeValue(ctx, exports);
-    JS_FreeValue(ctx, registration);
-    registration = JS_NULL;
+    run_top_level(ctx, bytecode, length);
+    take_registration(ctx);
 
     JS_RunGC(ctx->rt);
     prepare_arenas(ctx->rt);
     JS_SetGCThreshold(ctx->rt, ctx->rt->malloc_state.malloc_size + GC_DELAY_BYTES);
-    return pair(encoded.buf, encoded.size);
+    return pack_slice(encoded.buf, encoded.size);
 }
 
 /* Returns the end of the memory that is in use. */

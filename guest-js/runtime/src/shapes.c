@@ -1,8 +1,19 @@
-/* Converts values whose type the library describes by a shape (host.d.ts). The interpreter needs ten times as
- * long for the same checks.
+/* The fast path for converting typed values to and from JSON and keys. The same checks in JavaScript take ten times
+ * as long. host.c includes this file.
  *
- * These functions only take the usual cases. They give up on all others, and on every mistake, and the library
- * then decides. So a result of JS_EXCEPTION or false needs no exception here.
+ * The library (guest-js/sdk/) describes each type by a *shape*: an array with a kind and its parts. A `description` is
+ * this array as a JSValue. These kinds have parts (sdk/types/shape.ts):
+ *
+ *   INTEGER  is_signed, bytes, min, max        MAYBE    inner shape, the value for null and for an absent field
+ *   BIGINT   is_signed                         DEFAULT  inner shape, the value for an absent field
+ *   ENUM     its strings                       ARRAY    the shape of the items
+ *   TUPLE    the shape of each item            OBJECT   an object with the JSON name of each field, and their shapes
+ *   UNION    the shape of each variant
+ *
+ * QuickJS has an unrelated JSShape, the layout of an object, which appears here as `object->shape`.
+ *
+ * These functions handle only the usual cases. They give up on all others, and on every mistake, and the library
+ * then converts the value itself. So here, JS_EXCEPTION or false means "given up", and no exception need be pending.
  */
 
 typedef enum {
@@ -11,23 +22,26 @@ typedef enum {
     SHAPE_DATE,
 } ShapeKind;
 
+/* Objects with more fields are left to the library. */
 #define FIELDS_MAX 32
 #define UUID_BYTES 16
 #define UUID_CHARACTERS 36
 #define DATE_CHARACTERS 10
-/* Below this, a number of milliseconds can tell all microseconds apart. */
+/* A timestamp is a double of milliseconds. Below this many microseconds, it can tell them all apart. */
 #define EXACT_MICROS_MAX ((1ll << 43) * 1000)
 
 typedef struct {
     ShapeKind kind;
-    /* The items behind the kind. */
+    /* The items of the array after the kind. */
     uint32_t count;
     const JSValue *parts;
 } Shape;
 
+/* Returns NULL unless `value` is an array without holes, whose elements QuickJS stores in a C array. */
 static JSObject *as_dense_array(JSValueConst value) {
     JSObject *array = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
     if (!array || array->class_id != JS_CLASS_ARRAY || !array->fast_array) return NULL;
+    /* The first property of an array is its `length`. */
     JSValue length = array->prop[0].u.value;
     return JS_VALUE_GET_TAG(length) == JS_TAG_INT && JS_VALUE_GET_INT(length) == array->u.array.count ? array : NULL;
 }
@@ -39,6 +53,7 @@ static Shape shape_of(JSValueConst value) {
     return (Shape){JS_VALUE_GET_INT(items[0]), array->u.array.count - 1, items + 1};
 }
 
+/* Returns NULL unless `value` is a string that QuickJS stores with one byte for each character. */
 static JSString *as_narrow_string(JSValueConst value) {
     JSString *string = JS_VALUE_GET_TAG(value) == JS_TAG_STRING ? JS_VALUE_GET_STRING(value) : NULL;
     return string && !string->is_wide_char ? string : NULL;
@@ -52,17 +67,20 @@ static double as_number(JSValueConst value) {
 
 static bool is_hyphen_of_uuid(uint32_t at) { return at == 8 || at == 13 || at == 18 || at == 23; }
 
+static bool is_lower_hex_digit(uint8_t byte) { return is_digit(byte) || ('a' <= byte && byte <= 'f'); }
+
 static bool is_uuid(JSValueConst value) {
     JSString *text = as_narrow_string(value);
     if (!text || text->len != UUID_CHARACTERS) return false;
     for (uint32_t i = 0; i < UUID_CHARACTERS; i++) {
         uint8_t next = str8(text)[i];
-        if (is_hyphen_of_uuid(i) ? next != '-' : !is_digit(next) && (next < 'a' || next > 'f')) return false;
+        bool is_valid = is_hyphen_of_uuid(i) ? next == '-' : is_lower_hex_digit(next);
+        if (!is_valid) return false;
     }
     return true;
 }
 
-/* Leaves the 29th of February to the library. */
+/* Returns true for a date such as 2020-01-31. Leaves the 29th of February to the library. */
 static bool is_date(JSValueConst value) {
     static const uint8_t month_days[] = {0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
     JSString *text = as_narrow_string(value);
@@ -75,6 +93,7 @@ static bool is_date(JSValueConst value) {
     return month <= 12 && 1 <= day && day <= month_days[month];
 }
 
+/* Returns true if `value` fits the shape of a string, UUID, date or enum. The parts of an enum are its strings. */
 static bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
     if (shape.kind == SHAPE_DATE) return is_date(value);
     if (shape.kind == SHAPE_UUID) return is_uuid(value);
@@ -84,6 +103,8 @@ static bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
     return shape.kind == SHAPE_STRING && JS_IsString(value);
 }
 
+/* The next five functions are for the shapes that are stored as an integer: INTEGER, BIGINT and TIMESTAMP. */
+
 static bool is_signed_shape(Shape shape) { return shape.count && JS_VALUE_GET_BOOL(shape.parts[0]); }
 
 static uint32_t width_of(Shape shape) { return shape.kind == SHAPE_INTEGER ? JS_VALUE_GET_INT(shape.parts[1]) : 8; }
@@ -92,9 +113,10 @@ static bool is_within(Shape shape, double number) {
     return as_number(shape.parts[2]) <= number && number <= as_number(shape.parts[3]);
 }
 
-/* Returns the stored integer for an integer, bigint or timestamp. */
+/* Sets `bits` to the stored integer, in two's complement. */
 static bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *bits) {
     if (shape.kind == SHAPE_BIGINT) {
+        /* QuickJS keeps a small bigint in the JSValue itself. */
         if (JS_VALUE_GET_TAG(value) != JS_TAG_SHORT_BIG_INT)
             return JS_IsBigInt(value) && !to_integer(ctx, value, 8, is_signed_shape(shape), bits);
         *bits = (int64_t)JS_VALUE_GET_SHORT_BIG_INT(value);
@@ -107,11 +129,14 @@ static bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *b
         return true;
     }
     if (!(0 <= number && number < (double)(EXACT_MICROS_MAX / 1000))) return false;
-    double rest = (number - whole) * 1000;
-    *bits = (int64_t)whole * 1000 + (int64_t)rest + (rest - floor(rest) >= 0.5);
+    /* A timestamp is milliseconds in JavaScript, and is stored as whole microseconds. */
+    double micros = (number - whole) * 1000;
+    bool rounds_up = micros - floor(micros) >= 0.5;
+    *bits = (int64_t)whole * 1000 + (int64_t)micros + rounds_up;
     return true;
 }
 
+/* The inverse of `to_bits`. */
 static JSValue from_integer(JSContext *ctx, Shape shape, int64_t integer) {
     if (integer < 0 && !is_signed_shape(shape)) return JS_EXCEPTION;
     if (shape.kind == SHAPE_BIGINT) return JS_NewBigInt64(ctx, integer);
@@ -119,6 +144,7 @@ static JSValue from_integer(JSContext *ctx, Shape shape, int64_t integer) {
     return integer < EXACT_MICROS_MAX ? js_number((double)integer / 1000) : JS_EXCEPTION;
 }
 
+/* Returns `text` if it fits the shape, and frees it otherwise. */
 static JSValue checked_text(JSContext *ctx, Shape shape, JSValue text) {
     if (JS_IsException(text) || is_text_of(ctx, shape, text)) return text;
     JS_FreeValue(ctx, text);
@@ -136,10 +162,12 @@ static bool append(JSContext *ctx, JSValue array, JSValue item) {
 
 static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value);
 
+/* Takes only a plain object: one without a class, getters, or fields that the type does not know. */
 static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
     JSObject *object = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
     if (!object || object->class_id != JS_CLASS_OBJECT) return false;
     if (object->shape->proto != JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT])) return false;
+    /* Property i of `names` has the name of field i in JavaScript, and its value is the name in JSON. */
     JSObject *names = JS_VALUE_GET_OBJ(shape.parts[0]);
     int found = 0;
     dbuf_putc(&encoded, '{');
@@ -147,8 +175,8 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
         JSString *name = as_narrow_string(names->prop[i].u.value);
         JSProperty *property;
         JSShapeProperty *own = find_own_property(&property, object, get_shape_prop(names->shape)[i].atom);
-        if (!name || (own && own->flags & JS_PROP_TMASK)) return false;
-        found += own != NULL;
+        if (!name || (own && !is_plain_value(own))) return false;
+        if (own) found++;
         if (i) dbuf_putc(&encoded, ',');
         dbuf_putc(&encoded, '"');
         dbuf_put(&encoded, str8(name), name->len);
@@ -157,6 +185,7 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
         if (!put_as(ctx, shape.parts[i + 1], own ? property->u.value : JS_UNDEFINED)) return false;
     }
     dbuf_putc(&encoded, '}');
+    /* Give up if the value has a field that the type does not know. */
     return found == object->shape->prop_count;
 }
 
@@ -182,6 +211,7 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
         return true;
     }
     case SHAPE_FLOAT: {
+        /* serde_json writes a whole float as `1.0`. Exponents and -0 are left to the library. */
         double number = as_number(value), size = fabs(number);
         bool needs_no_exponent = number == 0 ? !signbit(number) : 1e-5 <= size && size < 1e15;
         if (!needs_no_exponent || put_number(ctx, number)) return false;
@@ -189,7 +219,8 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
         return true;
     }
     case SHAPE_MAYBE:
-        return JS_IsUndefined(value) || JS_IsNull(value) ? !put_json(ctx, value, 0) : put_as(ctx, shape.parts[0], value);
+        if (JS_IsUndefined(value) || JS_IsNull(value)) return !put_json(ctx, value, 0);
+        return put_as(ctx, shape.parts[0], value);
     case SHAPE_DEFAULT:
         return !JS_IsUndefined(value) && put_as(ctx, shape.parts[0], value);
     case SHAPE_ARRAY:
@@ -207,11 +238,15 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
     }
     case SHAPE_OBJECT:
         return put_object_as(ctx, shape, value);
-    case SHAPE_UNION:
-        for (size_t i = 0, size = encoded.size; i < shape.count; i++, encoded.size = size) {
+    case SHAPE_UNION: {
+        size_t start = encoded.size;
+        for (uint32_t i = 0; i < shape.count; i++) {
             if (put_as(ctx, shape.parts[i], value)) return true;
+            /* Cut off what the failed variant has written. */
+            encoded.size = start;
         }
         return false;
+    }
     default:
         return false;
     }
@@ -221,7 +256,7 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
 
 static JSValue read_as(JsonReader *reader, JSValueConst description);
 
-/* Returns the index of the field whose name follows, or -1. It is most often the `likely` one. */
+/* Reads `"name":`, and returns the index of that field, or -1. The search begins at `likely`, and wraps around. */
 static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint32_t likely) {
     if (!take_token(reader, '"')) return -1;
     const uint8_t *begin = reader->at;
@@ -236,6 +271,9 @@ static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint3
     return -1;
 }
 
+/* Fills `values`, which the caller has set to JS_UNINITIALIZED, in the order of the shape. An absent field gets its
+ * default. Gives up on a repeated field, and on a default that is an object, because each value needs its own copy.
+ */
 static bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
     uint32_t count = shape.count - 1;
     if (!take_token(reader, '{')) return false;
@@ -252,10 +290,26 @@ static bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
     for (uint32_t i = 0; i < count; i++) {
         if (!JS_IsUninitialized(values[i])) continue;
         Shape field = shape_of(shape.parts[i + 1]);
-        if ((field.kind != SHAPE_MAYBE && field.kind != SHAPE_DEFAULT) || JS_IsObject(field.parts[1])) return false;
+        bool has_default = field.kind == SHAPE_MAYBE || field.kind == SHAPE_DEFAULT;
+        if (!has_default || JS_IsObject(field.parts[1])) return false;
         values[i] = js_dup(field.parts[1]);
     }
     return true;
+}
+
+/* Builds an object with the names of `layout`, one property at a time. An undefined value gets no property. */
+static JSValue new_object_with(JSContext *ctx, JSShape *layout, const JSValue *values, uint32_t count) {
+    JSValue object = JS_NewObject(ctx);
+    if (JS_IsException(object)) return object;
+    for (uint32_t i = 0; i < count; i++) {
+        if (JS_IsUndefined(values[i])) continue;
+        JSAtom name = get_shape_prop(layout)[i].atom;
+        if (JS_DefinePropertyValue(ctx, object, name, js_dup(values[i]), JS_PROP_C_W_E) < 0) {
+            JS_FreeValue(ctx, object);
+            return JS_EXCEPTION;
+        }
+    }
+    return object;
 }
 
 static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
@@ -266,21 +320,18 @@ static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
     for (uint32_t i = 0; i < count; i++) values[i] = JS_UNINITIALIZED;
     JSValue object = JS_EXCEPTION;
     if (read_fields_as(reader, shape, values)) {
+        /* The fastest way is to share the layout of the object with the names. QuickJS shares only hashed layouts,
+         * and the new object must have all fields.
+         */
         JSShape *layout = JS_VALUE_GET_OBJ(shape.parts[0])->shape;
-        /* QuickJS shares only hashed layouts. An optional field without a value gets no property. */
-        bool is_shared = layout->is_hashed;
-        for (uint32_t i = 0; i < count; i++) is_shared &= !JS_IsUndefined(values[i]);
-        object = is_shared ? JS_NewObjectFromShape(ctx, js_dup_shape(layout), JS_CLASS_OBJECT, NULL) : JS_NewObject(ctx);
-        if (is_shared && !JS_IsException(object)) {
+        bool can_share = layout->is_hashed;
+        for (uint32_t i = 0; i < count; i++) can_share &= !JS_IsUndefined(values[i]);
+        object = can_share ? JS_NewObjectFromShape(ctx, js_dup_shape(layout), JS_CLASS_OBJECT, NULL)
+                           : new_object_with(ctx, layout, values, count);
+        if (can_share && !JS_IsException(object)) {
+            /* The object takes over the values, so they are not freed. */
             for (uint32_t i = 0; i < count; i++) JS_VALUE_GET_OBJ(object)->prop[i].u.value = values[i];
             return object;
-        }
-        for (uint32_t i = 0; i < count && !JS_IsException(object); i++) {
-            if (JS_IsUndefined(values[i])) continue;
-            JSAtom name = get_shape_prop(layout)[i].atom;
-            if (JS_DefinePropertyValue(ctx, object, name, js_dup(values[i]), JS_PROP_C_W_E) >= 0) continue;
-            JS_FreeValue(ctx, object);
-            object = JS_EXCEPTION;
         }
     }
     for (uint32_t i = 0; i < count; i++) JS_FreeValue(ctx, values[i]);
@@ -321,8 +372,8 @@ static JSValue read_as(JsonReader *reader, JSValueConst description) {
     case SHAPE_TIMESTAMP: {
         bool is_negative = take(reader, '-');
         const uint8_t *digits = reader->at;
-        if ((!take(reader, '0') && !take_digits(reader)) || reader->at - digits > 18) return JS_EXCEPTION;
-        if (peek(reader) == '.' || (peek(reader) | 0x20) == 'e') return JS_EXCEPTION;
+        if ((!take(reader, '0') && !take_digits(reader)) || reader->at - digits > INT64_DIGITS) return JS_EXCEPTION;
+        if (peek(reader) == '.' || peek(reader) == 'e' || peek(reader) == 'E') return JS_EXCEPTION;
         int64_t integer = 0;
         while (digits < reader->at) integer = 10 * integer + (*digits++ - '0');
         return from_integer(reader->ctx, shape, is_negative ? -integer : integer);
@@ -343,9 +394,10 @@ static JSValue read_as(JsonReader *reader, JSValueConst description) {
     case SHAPE_OBJECT:
         return read_object_as(reader, shape);
     case SHAPE_UNION:
-        for (uint32_t i = 0; i < shape.count; i++, reader->at = begin) {
+        for (uint32_t i = 0; i < shape.count; i++) {
             JSValue value = read_as(reader, shape.parts[i]);
             if (!JS_IsException(value)) return value;
+            reader->at = begin;
         }
         return JS_EXCEPTION;
     default:
@@ -353,7 +405,9 @@ static JSValue read_as(JsonReader *reader, JSValueConst description) {
     }
 }
 
-/* Reads `"name"` or `{"name":content}`, and returns `[entry, arguments]`. */
+/* Reads a command or query, `{"name":content}`, and returns `[callee, arguments]`. `entries` maps each name to
+ * `[callee, shape of the arguments, has fields]`. For a callee with fields, `"name"` stands for `{"name":{}}`.
+ */
 static JSValue read_call(JsonReader *reader, JSValueConst entries) {
     JSContext *ctx = reader->ctx;
     bool has_content = take_token(reader, '{');
@@ -367,7 +421,8 @@ static JSValue read_call(JsonReader *reader, JSValueConst entries) {
     const JSValue *parts = entry->u.array.u.values;
     if (!has_content && !JS_VALUE_GET_BOOL(parts[2])) return JS_EXCEPTION;
     const uint8_t *empty = (const uint8_t *)"{}";
-    JSValue arguments = read_as(has_content ? reader : &(JsonReader){ctx, empty, empty, empty + 2}, parts[1]);
+    JsonReader empty_reader = {ctx, empty, empty, empty + 2};
+    JSValue arguments = read_as(has_content ? reader : &empty_reader, parts[1]);
     if (JS_IsException(arguments)) return arguments;
     JSValue pair[] = {parts[0], arguments};
     JSValue call = !has_content || take_token(reader, '}') ? js_create_array(ctx, 2, pair) : JS_EXCEPTION;
@@ -375,6 +430,7 @@ static JSValue read_call(JsonReader *reader, JSValueConst entries) {
     return call;
 }
 
+/* Runs `read`, and gives up if more than blanks are left. */
 static JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
                          JSValue (*read)(JsonReader *, JSValueConst)) {
     JsonReader reader = {ctx, bytes, bytes, bytes + length};
@@ -385,18 +441,19 @@ static JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JS
     return JS_EXCEPTION;
 }
 
-/* Keys. */
+/* Keys of the store, in the encoding of guest-sdk/src/store/key.rs. These borrow `JsonReader` to read plain bytes. */
 
 static bool put_key_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
     Shape shape = shape_of(description);
     switch (shape.kind) {
     case SHAPE_STRING:
     case SHAPE_ENUM:
+        /* A string ends with the bytes 00 01. */
         return is_text_of(ctx, shape, value) && !put_string(ctx, value, ESCAPE_KEY) && !dbuf_put(&encoded, "\0\1", 2);
     case SHAPE_UUID:
         if (!is_uuid(value)) return false;
         for (const uint8_t *at = str8(JS_VALUE_GET_STRING(value)), *end = at + UUID_CHARACTERS; at < end; at += 2) {
-            at += *at == '-';
+            if (*at == '-') at++;
             dbuf_putc(&encoded, from_hex(at[0]) << 4 | from_hex(at[1]));
         }
         return true;
@@ -408,6 +465,7 @@ static bool put_key_as(JSContext *ctx, JSValueConst description, JSValueConst va
         uint64_t bits;
         uint32_t width = width_of(shape);
         if (!to_bits(ctx, shape, value, &bits)) return false;
+        /* Big-endian, with the sign bit flipped, so that keys sort like their numbers. */
         bits = reverse_bytes(is_signed_shape(shape) ? bits ^ sign_bit(width) : bits, width);
         return !dbuf_put(&encoded, &bits, width);
     }
@@ -432,6 +490,7 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
     switch (shape.kind) {
     case SHAPE_STRING:
     case SHAPE_ENUM: {
+        /* The first zero must begin the end mark 00 01. A string with an escaped zero is left to the library. */
         const uint8_t *zero = memchr(begin, 0, left);
         if (!zero) return JS_EXCEPTION;
         reader->at = zero + 1;
@@ -457,7 +516,9 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
         if (left < width) return JS_EXCEPTION;
         memcpy(&bits, begin, width);
         reader->at += width;
-        return from_integer(ctx, shape, reverse_bytes(bits, width) - (is_signed_shape(shape) ? sign_bit(width) : 0));
+        bits = reverse_bytes(bits, width);
+        /* The subtraction flips the sign bit back, and also extends it to 64 bits. */
+        return from_integer(ctx, shape, is_signed_shape(shape) ? bits - sign_bit(width) : bits);
     }
     case SHAPE_TUPLE: {
         JSValue array = JS_NewArray(ctx);
@@ -471,7 +532,7 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
     }
 }
 
-/* The functions of host.d.ts. */
+/* The functions that JavaScript calls. Each comment has the `arguments`, and host.d.ts has the details. */
 
 /* Returns the result, or `otherwise`. Drops any exception, which the library will meet again. */
 static JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
@@ -479,7 +540,7 @@ static JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
     return JS_IsException(result) ? js_dup(otherwise) : result;
 }
 
-/* Starts `encoded` with the bytes `prefix`, and appends a value. The result has at most `max` bytes. */
+/* (shape, value, prefix). Returns the prefix and the encoded value, or gives up if they exceed `max` bytes. */
 static JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
                          bool (*put)(JSContext *, JSValueConst, JSValueConst)) {
     JSString *prefix = as_narrow_string(arguments[2]);
@@ -492,25 +553,31 @@ static JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
 HOST_FUNCTION(to_json_as) { return encode_as(ctx, arguments, VALUE_BYTES_MAX, put_as); }
 HOST_FUNCTION(to_key_as) { return encode_as(ctx, arguments, KEY_BYTES_MAX, put_key_as); }
 
+/* (shape, json, otherwise) */
 HOST_FUNCTION(from_json_as) {
     JSString *json = as_narrow_string(arguments[1]);
-    return or_else(ctx, json ? decode_as(ctx, str8(json), json->len, arguments[0], read_as) : JS_EXCEPTION, arguments[2]);
+    JSValue value = json ? decode_as(ctx, str8(json), json->len, arguments[0], read_as) : JS_EXCEPTION;
+    return or_else(ctx, value, arguments[2]);
 }
 
+/* (shape, key, otherwise) */
 HOST_FUNCTION(get_as) {
     int64_t length = fetch(ctx, arguments[1]);
     if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
     return or_else(ctx, decode_as(ctx, fetched.buf, length, arguments[0], read_as), arguments[2]);
 }
 
+/* (entries, offset in the input) */
 HOST_FUNCTION(input_call) {
     if (!call.rest) fail_here(ONLY_IN_HANDLERS("the input exists"));
     uint32_t offset;
     if (to_size(ctx, arguments[1], &offset)) return JS_EXCEPTION;
     if (!JS_IsObject(arguments[0]) || offset > call.rest_length) return JS_UNDEFINED;
-    return or_else(ctx, decode_as(ctx, call.rest + offset, call.rest_length - offset, arguments[0], read_call), JS_UNDEFINED);
+    JSValue value = decode_as(ctx, call.rest + offset, call.rest_length - offset, arguments[0], read_call);
+    return or_else(ctx, value, JS_UNDEFINED);
 }
 
+/* (shape, bytes, offset of the key) */
 HOST_FUNCTION(from_key_as) {
     JSString *key = as_narrow_string(arguments[1]);
     uint32_t offset;

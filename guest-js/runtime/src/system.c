@@ -1,9 +1,14 @@
-/* The clock, random numbers and memory. These replace the parts of the C library that need WASI. */
+/* The clock, random numbers and memory. These replace the parts of the C library that need WASI.
+ *
+ * runtime.c includes this file. *Top-level code* runs once, during the build, and not on a node.
+ */
 
 #define PAGE_BYTES 65536
 
-/* Ends the call with `message` unless it has a header, which carries the time and the random seed. Top-level code
- * has no header, and neither has a function in `callPure`, which brings its own message in `call.impurity`.
+/* Ends the call unless it has a header, which carries the time and the random seed. The header is missing in two cases:
+ *
+ * - In top-level code. The call then fails with `message`.
+ * - In a function that `callPure` runs. The call then fails with the message that was passed to `callPure`.
  */
 static void require_header(const char *message) {
     if (!call.header) fail_here(call.impurity ? JS_ToCString(context, *call.impurity) ?: message : message);
@@ -11,8 +16,11 @@ static void require_header(const char *message) {
 
 #define ONLY_IN_HANDLERS(subject) subject " only in a command, query or other handler, and not in top-level code"
 
-/* Returns true while the top-level code of a package runs, which gets a fixed time and seed. A function that the
- * author's top-level code calls gets neither: its result would look fresh, and be the same forever.
+/* Returns true while the top-level code of an imported package runs.
+ *
+ * A package may read the clock or draw random numbers while it loads, so it gets a fixed time and seed. That does not
+ * apply if the author's top-level code calls the package, as in `const id = uuid()`. Such an id would look random, but
+ * be the same forever.
  */
 static bool is_package_loading(void) {
     /* Only a call of the finished module has an input. */
@@ -29,9 +37,12 @@ static bool is_package_loading(void) {
         Position position = find_position(line, column);
         if (position.source_line && position.origin == BY_AUTHOR) return false;
         is_in_package |= position.source_line > 0;
-        /* esbuild loads some files with these two functions, from the line that imports them. */
-        const char *called = JS_AtomGetStr(context, name, sizeof(name), function->func_name);
-        if (!position.source_line && (strstr(called, "__require") || strstr(called, "__init"))) break;
+        /* esbuild loads some files through its helpers `__require` and `__init`. Stop there: the next frame is only
+         * the `import`, which may be in the author's file.
+         */
+        const char *function_name = JS_AtomGetStr(context, name, sizeof(name), function->func_name);
+        bool is_loader = strstr(function_name, "__require") || strstr(function_name, "__init");
+        if (!position.source_line && is_loader) break;
     }
     return is_in_package;
 }
@@ -59,12 +70,14 @@ int gettimeofday(struct timeval *restrict now, void *restrict zone) {
     return 0;
 }
 
-/* QuickJS reads only the offset from UTC. */
+/* The local time of a module is UTC. QuickJS reads only the offset from this result, so zeros are enough. */
 struct tm *localtime_r(const time_t *restrict time, struct tm *restrict parts) {
     return memset(parts, 0, sizeof(*parts));
 }
 
-/* Seeds the hash tables of QuickJS and the packages that load, during the build. Fixed numbers make builds repeatable. */
+/* Supplies seeds during the build: for the hash tables of QuickJS, and for packages that are loading. The bytes are the
+ * same in each build, so that builds are reproducible.
+ */
 int getentropy(void *bytes, size_t length) {
     static uint64_t state = 0x9e3779b97f4a7c15;
     for (size_t i = 0; i < length; i++) ((uint8_t *)bytes)[i] = xorshift64star(&state) >> 56;
@@ -74,13 +87,19 @@ int getentropy(void *bytes, size_t length) {
 /* The generator is that of guest-sdk/src/random.rs, xoroshiro128++. */
 static void seed_random(void) {
     uint64_t low = call.header->seed[0], high = call.header->seed[1];
-    call.random[0] = low | high ? low : 0x9e3779b97f4a7c15;
+    /* The seed of a query is all zeros, from which the generator would return only zeros. */
+    bool is_zero = low == 0 && high == 0;
+    call.random[0] = is_zero ? 0x9e3779b97f4a7c15 : low;
     call.random[1] = high;
 }
 
 static uint64_t next_random(void) {
-    if (!is_package_loading()) require_header(ONLY_IN_HANDLERS("random numbers exist"));
-    else if (!(call.random[0] | call.random[1])) getentropy(call.random, sizeof(call.random));
+    if (is_package_loading()) {
+        bool is_seeded = call.random[0] != 0 || call.random[1] != 0;
+        if (!is_seeded) getentropy(call.random, sizeof(call.random));
+    } else {
+        require_header(ONLY_IN_HANDLERS("random numbers exist"));
+    }
     uint64_t low = call.random[0], high = call.random[1];
     uint64_t result = __builtin_rotateleft64(low + high, 17) + low;
     high ^= low;
@@ -90,6 +109,7 @@ static uint64_t next_random(void) {
 }
 
 static JSValue math_random(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments) {
+    /* The top 53 bits, scaled to [0, 1). */
     return js_float64((next_random() >> 11) * 0x1p-53);
 }
 
@@ -97,7 +117,9 @@ size_t malloc_usable_size(void *allocation);
 
 static size_t allocated_bytes(const void *allocation) { return malloc_usable_size((void *)allocation); }
 
-/* Unlike the C library's, this uses the pages that snapshot.mjs adds. Growing costs a system call. */
+/* Extends the heap for `malloc`. The C library's version always grows the memory, which costs the node a system call.
+ * This version first uses up the free pages with which snapshot.mjs starts a module.
+ */
 void *sbrk(intptr_t increment) {
     extern uint8_t __heap_end;
     static uint8_t *end = &__heap_end;
@@ -117,7 +139,9 @@ int printf(const char *restrict format, ...) { return 0; }
 int putchar(int character) { return character; }
 int puts(const char *text) { return 0; }
 
-/* The C library links stderr for its fatal errors. The result is the error EBADF. */
+/* The C library writes fatal errors to stderr, and would import these functions from WASI for that. A node has no WASI,
+ * so they are defined here, and return the error 8 (EBADF).
+ */
 int32_t __imported_wasi_snapshot_preview1_fd_close(int32_t file) { return 8; }
 int32_t __imported_wasi_snapshot_preview1_fd_seek(int32_t file, int64_t offset, int32_t from, int32_t out) { return 8; }
 int32_t __imported_wasi_snapshot_preview1_fd_write(int32_t file, int32_t parts, int32_t count, int32_t out) { return 8; }

@@ -1,11 +1,15 @@
 // The receiver's side of messages: declares their handlers, and runs them for each batch that a relay delivers.
 //
+// A *relay* is the process that carries messages between clusters. A *pair* is one sending and one receiving partition.
+//
 // A relay may repeat or delay a batch. The receiver keeps a receipt for each sender (records.ts), and runs only the
 // messages after the receipt's position, so each takes effect exactly once. A message ends in one of three ways:
 //
-// - It is *taken*: its handler has run, or an operator has skipped it.
+// - It is *accepted*: its handler has run, or an operator has skipped it.
 // - It is *refused*: it has no effect, and the receipt keeps the error until the sender has seen it.
 // - It *stops the pair*, because the module cannot handle it. It and all later messages stay with the sender.
+//
+// In the first two cases, the receiver has *taken* the message, and the receipt's position moves past it.
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { NamedRefusal, type Refusal, refusalOf } from "../errors.ts";
@@ -49,7 +53,7 @@ import {
 const INBOX = "quorate.inbox";
 /** With this many refusals, a receipt still fits into a value and into a command. */
 const REFUSALS_MAX = 100;
-/** A named error that is too long keeps its name, and this many characters of its message. */
+/** An error of `defineError` that is too long keeps its name, and this many characters of its message. */
 const NAMED_MESSAGE_CHARS_MAX = 128;
 const receipts = valuesOf("quorate", Receipt);
 
@@ -99,6 +103,7 @@ export function handlersByName(messages: Record<string, MessageHandler> = {}): H
   return handlers;
 }
 
+/** `mark` is a random string. It tells messages apart if a sender was restored from a backup, and repeats numbers. */
 const Message = t.object({ name: t.string(), mark: t.string(), time: t.uint(), body: t.json() });
 
 /** A batch of messages for their receiver. */
@@ -109,7 +114,7 @@ export const Delivery = t.object({
   after: Position,
   /** An operator has skipped this many of the first messages. */
   skip: t.uint(),
-  /** An operator has returned this many of the first messages. Skipping takes precedence. */
+  /** An operator has returned this many of the first messages, so they are refused. Skipping takes precedence. */
   return: t.uint(),
   messages: t.array(Message),
 });
@@ -128,10 +133,13 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   checkPlace(to, place);
   const key = recordKey(INBOX, from);
   const before: Receipt = receipts.load(key) ?? { ...from, last: START, settled: 0, refusals: [] };
+  // The number of messages in this batch that an earlier delivery has already handled.
   const taken = takenAfter(before, after, (at) => messages[at]?.mark);
-  // The two sides disagree: the batch is late, or one side was restored. Only the sender can tell which.
+  // The batch does not fit the receipt: it is late, or one side was restored from a backup. Only the sender can tell
+  // which, so answer with the unchanged receipt.
   if (taken === undefined) return { receipt: before, stopped: null };
 
+  // The sender has seen the refusals up to `after`, so the receipt can forget them.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
   let stopped: string | null = null;
@@ -140,16 +148,16 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
     const number = receipt.last.number + 1;
     let refusal: Refusal | undefined;
     if (at < delivery.skip) {
-      // A skipped message counts as taken, and has no effect.
+      // A skipped message counts as accepted, and has no effect.
     } else if (at < delivery.return) {
       refusal = returned();
     } else {
-      const run = admit(cx, handlers, place, from, next);
-      if (typeof run === "string") {
-        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${run}`);
+      const runOrReason = admit(cx, handlers, place, from, next);
+      if (typeof runOrReason === "string") {
+        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${runOrReason}`);
         break;
       }
-      refusal = refusalOf(() => atomically(run));
+      refusal = refusalOf(() => atomically(runOrReason));
     }
     receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
     if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
@@ -157,6 +165,7 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
 
   const hasChanged = receipt.last !== before.last || receipt.settled !== before.settled;
   if (hasChanged) {
+    // The data now depends on which partition this cluster is (place.ts).
     relyOnPlace();
     put(key, receipts.encode(receipt));
   }

@@ -1,7 +1,7 @@
 // An outbox: the author's way to send one kind of message to another service or partition.
 //
 // Sending only stores the message, in the same operation as the sender's other changes. It waits in a queue
-// (pairs.ts) until a relay has carried it to the receiver's handler (inbox.ts).
+// (pairs.ts) until a *relay*, a separate process, has carried it to the receiver's handler (inbox.ts).
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -21,13 +21,15 @@ export interface OutboxOptions<T> {
   key?: string;
   /** The number of messages that may wait for one partition, 100,000 by default. */
   capacity?: number;
-  /** Runs once for a message that its receiver has refused. An exception stops the pair. */
+  /** Runs once for a message that its receiver has refused. An exception stops all messages to that partition. */
   onRefused: (cx: Context, message: T, refusal: Refusal) => Ignored;
 }
 
 /** An outbox, as the library sees it. */
 export interface OutboxInterface {
+  /** The receiving service. */
   readonly service: string;
+  /** The name of the message. */
   readonly message: string;
   readonly type: AnyType;
   readonly key: KeyField | undefined;

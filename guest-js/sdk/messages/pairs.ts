@@ -1,6 +1,9 @@
 // The sender's side of messages: a queue for each receiving partition, and the commands with which a relay empties it
 // (docs/internals/module-abi.md, "Messages"). records.ts explains the fields of a `Pair`.
 //
+// A *pair* is this partition and one receiving partition. A *relay* is the process that carries the messages. The
+// receiver's *receipt* says up to which message it has taken them, and which ones its handlers have refused.
+//
 // A message is *unrouted* until the relay has told the sender how many partitions its receiver has (`route`). Then it
 // *waits* in the queue of its pair, where the relay reads it (`batch`). It is *done*, and deleted, once the receiver's
 // receipt shows that it was taken or refused (`acknowledge`). Messages leave a queue only from the front.
@@ -8,8 +11,9 @@
 // A pair is *stopped* while its first message cannot move on. A later acknowledgement may clear that, or an operator
 // skips or returns the message (`giveUp`). If the two sides disagree, as after a restore, an operator must `resume`.
 //
-// A message has two stored entries. Its body is in the collection of its outbox, so that a deployment checks its type.
-// Its entry in the queue keeps the order across all outboxes for one service.
+// An *outbox* is the collection through which a module sends one type of message. A message has two stored entries: its
+// body is in its outbox, so that a deployment checks its type, and its entry in the queue keeps the order across all
+// outboxes for one service.
 
 import { toHex } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -42,13 +46,13 @@ import {
 } from "./records.ts";
 
 const PAIRS = "quorate.pairs";
-/** The partition in which messages wait until the sender knows the count of their receiver. */
+/** The partition number under which messages wait until the sender knows how many partitions their receiver has. */
 const UNROUTED = 0;
 const BATCH_MESSAGES_MAX = 1000;
 /** A batch ends once its bodies have this many bytes. */
 const BATCH_BYTES = 256 << 10;
 
-/** A waiting message, without its body. */
+/** A waiting message, without its body. `mark` is a random id, and `hash` is that of its partition key. */
 const Queued = t.object({ name: t.string(), mark: t.string(), time: t.uint(), hash: t.u32() });
 type Queued = Infer<typeof Queued>;
 const pairs = valuesOf("quorate", Pair);
@@ -61,7 +65,7 @@ export const Acknowledgement = t.object({
   ...peer,
   /** `done` of the pair when the relay read the batch. */
   after: Position,
-  /** The most messages to remove. */
+  /** The maximum number of messages to remove. */
   limit: t.u32(),
   /** Null if the delivery has failed. */
   receipt: Receipt.nullable(),
@@ -100,14 +104,14 @@ function save(pair: Pair): void {
   put(recordKey(PAIRS, pair), pairs.encode(pair));
 }
 
-/** Saves a pair that may have a new first message, and returns it. */
-function finish(pair: Pair): Pair {
-  pair.since = pair.waiting === 0 ? 0 : queued(pair, 0).time;
+/** Sets `since` to the time of the first waiting message, saves the pair, and returns it. */
+function saveWithSince(pair: Pair): Pair {
+  pair.since = pair.waiting === 0 ? 0 : messageAt(pair, 0).time;
   save(pair);
   return pair;
 }
 
-// `at` counts the waiting messages of a pair from 0.
+// `at` counts the waiting messages of a pair from 0. A *slot* is the end of a message's stored keys, and never changes.
 const slot = (pair: Pair, at: number) => host.toIntegerKey(pair.first + at, 8, false);
 const queueKey = (pair: Pair, at: number) => recordKey("quorate.queue", pair) + slot(pair, at);
 const bodyKey = (pair: Pair, name: string, at: number) =>
@@ -116,12 +120,14 @@ const missing = (pair: Pair, at: number) =>
   new Refusal(Refusal.MALFORMED_STATE, `message ${pair.done.number + at + 1} is no longer stored`);
 const wrongState = (text: string) => new Refusal(Refusal.WRONG_PAIR_STATE, text);
 
-function queued(pair: Pair, at: number): Queued {
+/** Returns the waiting message with the index `at`. */
+function messageAt(pair: Pair, at: number): Queued {
   const message = queue.load(queueKey(pair, at));
   if (message === undefined) throw missing(pair, at);
   return message;
 }
 
+/** Appends a message, and saves the pair. */
 function push(pair: Pair, message: Queued, body: Bytes): void {
   put(bodyKey(pair, message.name, pair.waiting), body);
   put(queueKey(pair, pair.waiting), queue.encode(message));
@@ -143,13 +149,16 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   pair.found = null;
 }
 
-/** Removes the first message. A refusal first goes to `onRefused`. Returns false if that fails, which stops the pair. */
-function settle(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
-  const message = queued(pair, 0);
+/**
+ * Removes the first message. If it was refused, and no operator has skipped it, the outbox's `onRefused` runs first. If
+ * that fails, the message stays, the pair is stopped, and the result is false.
+ */
+function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
+  const message = messageAt(pair, 0);
   if (refusal && pair.skip === 0) {
     // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
-    const why = handBack(cx, pair, message.name, refusal);
+    const why = runOnRefused(cx, pair, message.name, refusal);
     if (why !== undefined) {
       const which = `message ${pair.done.number + 1} (${message.name})`;
       pair.stopped = shortened(`cannot handle the refusal of ${which}: ${why}`);
@@ -162,7 +171,7 @@ function settle(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean 
 }
 
 /** Runs `onRefused` for the first message. Returns the reason if that fails. */
-function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): string | undefined {
+function runOnRefused(cx: Context, pair: Pair, name: string, refusal: Refusal): string | undefined {
   const outbox = registry.outboxes.find(
     ({ service, message }) => service === pair.service && message === name,
   );
@@ -177,7 +186,10 @@ function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): stri
   }
 }
 
-/** Reads the error of a receiver. It has the class of `defineError` if this module declares the same error. */
+/**
+ * Returns the error for a refusal in a receipt. If this module defines an error with the same code and name, and the
+ * fields fit, the result is an instance of that class. Otherwise it is a plain `Refusal`.
+ */
 function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
   const json = parseNamedError(error);
   if (!isObject(json) || typeof json.error !== "string" || typeof json.message !== "string") {
@@ -209,12 +221,14 @@ function disagreement(pair: Pair, receipt: Receipt): string {
   const { waiting, forced } = pair;
   const done = pair.done.number;
   const last = receipt.last.number;
-  // The receiver has not confirmed the messages that were removed without it.
+  // `forced` is the first message that an operator has removed without asking the receiver, or 0. So only the earlier
+  // ones are confirmed.
   const confirmed = forced > 0 ? forced - 1 : done;
   let cause: string;
   if (last < confirmed) {
     cause = "the receiver was restored from an older backup";
   } else if (last > done + waiting || receipt.settled > confirmed) {
+    // The receiver has taken messages that the sender has not sent, or has seen it confirm more than it now has.
     cause = "the sender was restored from an older backup";
   } else if (forced > 0) {
     cause = "the receiver is back";
@@ -225,19 +239,20 @@ function disagreement(pair: Pair, receipt: Receipt): string {
   return forced > 0 ? `${text}; the messages ${forced} to ${done} were given up without the receiver` : text;
 }
 
-/** Adds a message to the pair of its key. An error leaves the data as it was. */
+/** Adds a message to the pair that `hash` selects. An error leaves the data as it was. */
 export function enqueue(service: string, name: string, hash: number, body: Bytes, capacity: number): void {
   let pair = load({ service, partition: UNROUTED });
-  // A message must not overtake those that are not routed yet.
+  // `count` is the number of the service's partitions, or 0 while it is unknown. Even if it is known, the message must
+  // not overtake those that are not routed yet.
   if (pair.count > 0 && pair.waiting === 0) pair = load({ service, partition: (hash % pair.count) + 1 });
-  // A full outbox could never drain if its refusals had to wait for room.
+  // `onRefused` may exceed the capacity. If it failed here, its message would stay, and the outbox could never drain.
   if (pair.waiting >= capacity && !isHandlingRefusal) {
     throw new Refusal(
       Refusal.OUTBOX_FULL,
       `the outbox is full: ${pair.waiting} messages wait for ${service}`,
     );
   }
-  // The library for Rust reads these bytes as a little-endian number.
+  // The library for Rust prints these eight bytes as a little-endian number, so reverse them to get the same mark.
   const mark = toHex([...host.randomBytes(8)].reverse().join(""));
   push(pair, { name, mark, time: host.time(), hash }, body);
 }
@@ -253,10 +268,11 @@ export function batch(to: Peer, limit: number): Bytes {
   const length = Math.min(pair.waiting, limit, BATCH_MESSAGES_MAX);
   let bytes = 0;
   for (let at = 0; at < length && bytes < BATCH_BYTES; at++) {
-    const { name, mark, time } = queued(pair, at);
+    const { name, mark, time } = messageAt(pair, at);
     let body = host.get(bodyKey(pair, name, at));
     // A migration may have deleted the body. A skipped or returned message needs none.
     if (body === undefined && at < Math.max(pair.skip, pair.return)) body = "null";
+    // Otherwise the batch ends before this message. Once it is the first one, the query fails.
     if (body === undefined && at === 0) throw missing(pair, at);
     if (body === undefined) break;
     bytes += body.length;
@@ -273,9 +289,10 @@ export function route(service: string, count: number, limit: number): Pair {
   const hasRoutedMessages = (pair: Pair) =>
     pair.service === service && pair.partition !== UNROUTED && pair.waiting > 0;
   if (unrouted.count !== count && allPairs().some(hasRoutedMessages)) {
-    // With the count 0, new messages stay unrouted, so that the other pairs can become empty.
+    // The number has changed while messages wait under the old one. With the count 0, new messages stay unrouted, so
+    // that those pairs can become empty.
     const stopped = `${service} now has ${count} partitions, but messages still wait for its former ones`;
-    return finish({ ...unrouted, count: 0, stopped });
+    return saveWithSince({ ...unrouted, count: 0, stopped });
   }
   relyOnPlace();
   unrouted.count = count;
@@ -283,7 +300,7 @@ export function route(service: string, count: number, limit: number): Pair {
   const length = Math.min(unrouted.waiting, limit, BATCH_MESSAGES_MAX);
   let bytes = 0;
   for (let moved = 0; moved < length && bytes < BATCH_BYTES; moved++) {
-    const message = queued(unrouted, 0);
+    const message = messageAt(unrouted, 0);
     const body = host.get(bodyKey(unrouted, message.name, 0));
     if (body === undefined && moved === 0) throw missing(unrouted, 0);
     if (body === undefined) break;
@@ -292,7 +309,7 @@ export function route(service: string, count: number, limit: number): Pair {
     push(target, message, body);
     pop(unrouted, message, false);
   }
-  return finish(unrouted);
+  return saveWithSince(unrouted);
 }
 
 /** Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or records why the pair has stopped. */
@@ -300,17 +317,18 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   const pair = load(report);
   const { receipt } = report;
   const stopped = report.stopped === null ? null : shortened(report.stopped);
-  // Ignore a late report. The relay read `after` before it asked the receiver. So if the sender is still at that
-  // position, a receipt that disagrees is a real conflict.
+  // If the pair has moved since the relay read its batch, the receipt may be out of date, so ignore it. From here on,
+  // a receipt that does not match is a real disagreement.
   if (!isSame(report.after, pair.done)) return pair;
-  if (receipt === null) return finish({ ...pair, stopped });
+  if (receipt === null) return saveWithSince({ ...pair, stopped });
 
   const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
   const taken = takenAfter(receipt, pair.done, markAt);
   if (taken === undefined) {
-    // Waiting messages that the receiver has certainly taken must not count as new ones after `resume`.
+    // `resume` will continue from `found`. If the two sides differ only in their refusals, it keeps the sender's
+    // number. Otherwise the waiting messages that the receiver has taken would get new numbers, and run twice.
     const found = positionAt(receipt, pair.done, markAt) ?? receipt.last;
-    return finish({ ...pair, stopped: disagreement(pair, receipt), found });
+    return saveWithSince({ ...pair, stopped: disagreement(pair, receipt), found });
   }
 
   // The two sides agree. That ends a stop that came from a disagreement, or any stop if nothing waits.
@@ -321,11 +339,11 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   const refusals = new Map(receipt.refusals.map((refusal) => [refusal.number, refusal]));
   for (let left = Math.min(taken, report.limit); left > 0; left--) {
     const refusal = refusals.get(pair.done.number + 1);
-    if (!settle(cx, pair, refusal && refusalFrom(refusal))) break;
+    if (!popOrStop(cx, pair, refusal && refusalFrom(refusal))) break;
   }
   // The receiver's reason is about the message after its receipt, so it applies only once that one is first.
   if (isSame(pair.done, receipt.last) && stopped !== null) pair.stopped = stopped;
-  return finish(pair);
+  return saveWithSince(pair);
 }
 
 /** Runs `quorate.skip`, which drops waiting messages, or `quorate.return`, which hands them to `onRefused`. */
@@ -337,22 +355,22 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
   // `withoutReceiver` needs no stop, because a receiver that does not answer leaves the pair running.
   if (pair.stopped === null && !withoutReceiver) throw wrongState("this pair is not stopped");
-  // A late batch may still arrive, so only the receiver can decide that a message has no effect. The pair notes the
-  // order, and the next batch takes it there.
+  // A late batch may still arrive, so only the receiver can decide that a message has no effect. The pair stores the
+  // order in its field `skip` or `return`, and the next batch takes it there.
   if (pair.partition !== UNROUTED && !withoutReceiver) {
-    return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });
+    return saveWithSince({ ...pair, [verdict]: Math.max(pair[verdict], count) });
   }
   // No receiver has seen these messages, or the operator accepts that risk.
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
-    if (!settle(cx, pair, verdict === "return" ? returned() : undefined)) break;
+    if (!popOrStop(cx, pair, verdict === "return" ? returned() : undefined)) break;
     if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;
   }
-  return finish(pair);
+  return saveWithSince(pair);
 }
 
 /** Runs `quorate.resume`: ends a disagreement, and continues from the receiver's position. */
 export function resume(to: Peer): Pair {
   const pair = load(to);
   if (pair.found === null) throw wrongState("this pair was not stopped by a restore");
-  return finish({ ...pair, done: pair.found, found: null, stopped: null, forced: 0 });
+  return saveWithSince({ ...pair, done: pair.found, found: null, stopped: null, forced: 0 });
 }

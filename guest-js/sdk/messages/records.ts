@@ -5,7 +5,8 @@
 // receiver keeps a `Receipt`. A relay, which is a client of both, carries the messages one way and the receipt back.
 //
 // Either side may have been restored from a backup. So both keep a `Position`, and messages move only while the two
-// positions *agree*.
+// positions *agree*: the receiver has taken the messages that the sender believes, and has refused the same ones. A
+// message is *taken* once the receiver has either accepted or refused it.
 
 import { truncate } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
@@ -34,16 +35,23 @@ export const Position = t.object({
   number: t.uint(),
   /** The random mark of that message. A restored sender repeats numbers, but not marks. */
   mark: t.string(),
-  /** The sum of the numbers of all refused messages, modulo 2^32. A restored receiver may refuse different ones. */
+  /**
+   * A checksum of the refusals: the sum of the numbers of all refused messages, modulo 2^32. It reveals a restored
+   * receiver that has taken the same messages again, but has refused different ones.
+   */
   refused: t.u32(),
 });
 export type Position = Infer<typeof Position>;
+/** The position before the first message. */
 export const START: Position = { number: 0, mark: "", refused: 0 };
 
 /** The sender's record of its messages to one partition. */
 export const Pair = t.object({
   ...peer,
-  /** In the pair of unrouted messages: the number of the service's partitions, once it is known. Otherwise 0. */
+  /**
+   * The number of the service's partitions, or 0 while it is unknown. Only the record for `partition` 0 has it. That is
+   * no real partition: messages wait there until the sender knows this number, and can choose their partition.
+   */
   count: t.u32(),
   /** The slot of the first waiting message. A slot is a part of the message's stored keys. */
   first: t.uint(),
@@ -57,7 +65,10 @@ export const Pair = t.object({
   skip: t.uint(),
   /** An operator has returned this many of the first waiting messages. */
   return: t.uint(),
-  /** The number of the first message that was removed without the receiver, until both sides agree. Otherwise 0. */
+  /**
+   * An operator can remove messages without asking the receiver. This is the number of the first such message, or 0.
+   * It goes back to 0 when both sides agree again.
+   */
   forced: t.uint().default(0),
   /** The reason why the pair has stopped. */
   stopped: t.string().nullable(),
@@ -98,8 +109,12 @@ export function takenAfter(receipt: Receipt, start: Position, markAt: MarkAt): n
 }
 
 /**
- * Winds the receipt back to `start`, and returns the position that the receiver had there. Its `refused` may differ
- * from that of `start`. Returns `undefined` if the receiver has not taken the same messages as the sender has.
+ * Returns the position that the receiver had at the message `start.number`, or `undefined` if it has taken different
+ * messages than the sender has sent.
+ *
+ * For example, the sender is at message 5, and the receipt at message 8. Both sides must have the same mark for
+ * message 8. The refusals of 6, 7 and 8 are then subtracted from the receipt's checksum `refused`. The caller can
+ * compare the result with `start.refused`.
  */
 export function positionAt(
   { last, settled, refusals }: Receipt,
@@ -132,7 +147,7 @@ export function allRecords(name: string): Bytes[] {
   let start = `${name}\0`;
   const end = `${name}\x01`;
   for (;;) {
-    // Keys and values alternate.
+    // A scan without flags, of up to 1000 entries. Keys and values alternate.
     const entries = host.scan(start, end, 0, 1000);
     if (entries.length === 0) return records;
     for (let at = 1; at < entries.length; at += 2) records.push(entries[at] as Bytes);
@@ -141,6 +156,7 @@ export function allRecords(name: string): Bytes[] {
   }
 }
 
+/** Cuts an error or a reason to the length that a record may store. */
 export const shortened = (text: string) => truncate(text, TEXT_BYTES_MAX);
 /** The refusal of a message that an operator has returned. */
 export const returned = () => new Refusal(Refusal.RETURNED, "an operator has returned the message");

@@ -1,6 +1,9 @@
 // The interface that the library adds to a module with a key, a message or an outbox: the reserved commands and
 // queries `quorate.*`, which relays and operators call, and the description of its messages in the schema
 // (docs/internals/module-abi.md, "Partitions" and "Messages").
+//
+// A *relay* is the process that carries messages between clusters. A cluster's *place* says which partition of which
+// service it is. pairs.ts has the sender's side of these calls, and inbox.ts the receiver's.
 
 import { type Calls, ENCODED } from "../calls.ts";
 import type { Context, ReadContext } from "../context.ts";
@@ -29,7 +32,7 @@ function reserve<A>(
   calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
 }
 
-/** `relay` is the only authenticated client that may carry messages. */
+/** Adds all reserved commands and queries. `relay` names the only authenticated client that may carry messages. */
 export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers, relay: string): void {
   const { toJson } = host;
 
@@ -64,7 +67,7 @@ export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers
   relayCommand("resume", t.object(peer), (_, to) => resume(to));
 }
 
-/** Describes the messages that the module accepts, by name. */
+/** Describes the messages that the module accepts, by name. `sent` collects the types that are sent to the module. */
 export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchema {
   const entries = [...handlers].map(([name, { type, key, definition }]) => {
     const schema: JsonSchema = { ...type.schema(sent), "x-key": key?.path, "x-from": definition.from };
@@ -74,7 +77,10 @@ export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchem
   return Object.fromEntries(entries);
 }
 
-/** Describes the messages that the module sends, by service and name. */
+/**
+ * Describes the messages that the module sends, by service and name. `received` collects their named types: the schema
+ * takes the view of the other side, which receives them.
+ */
 export function outboxesSchema(received: Definitions): JsonSchema {
   const services: Record<string, JsonSchema> = Object.create(null);
   for (const { service, message, type, key } of registry.outboxes) {

@@ -3,6 +3,8 @@
 //
 // The host asks the old module for a *description* of the indexes that it has kept up to date (`describeIndexes`).
 // It then passes that description to each step of the new module's preparation (`prepare`).
+//
+// An index is *kept* if it is up to date. A *staged* index is filled in the background, and may be incomplete.
 
 import { NIL_SESSION } from "../context.ts";
 import { registry } from "../registry.ts";
@@ -17,12 +19,12 @@ import { sessionAfter } from "./session-hooks.ts";
 /** The name of a table, the name of its index, and whether the index is unique. */
 const INDEX = t.tuple(t.string(), t.string(), t.boolean()).key;
 
-function described(table: string, { name, isUnique }: IndexDescription): Bytes {
+function encodeKept(table: string, { name, isUnique }: IndexDescription): Bytes {
   return INDEX.encode([table, name, isUnique]);
 }
 
-/** Describes a staged index that is not complete. The table's name is empty, so no library mistakes it for a kept one. */
-function unfinished({ name }: IndexDescription): Bytes {
+/** Describes a staged index that is still being filled. The empty table name keeps it apart from the kept indexes. */
+function encodeFilling({ name }: IndexDescription): Bytes {
   return INDEX.encode(["", name, false]);
 }
 
@@ -30,7 +32,7 @@ function unfinished({ name }: IndexDescription): Bytes {
 export function describeIndexes(): Bytes {
   const descriptions = registry.collections.flatMap((collection) => {
     const { kept = [], filling = [] } = collection.describeIndexes?.() ?? {};
-    return [...kept.map((index) => described(collection.name, index)), ...filling.map(unfinished)];
+    return [...kept.map((index) => encodeKept(collection.name, index)), ...filling.map(encodeFilling)];
   });
   return descriptions.join("");
 }
@@ -49,12 +51,15 @@ function readDescription(description: Bytes): PreviousIndexes {
     listed.add(INDEX.encode(index));
   }
   return {
-    kept: (table, index) => listed.has(described(table, index)),
-    isFilling: (index) => listed.has(unfinished(index)),
+    kept: (table, index) => listed.has(encodeKept(table, index)),
+    isFilling: (index) => listed.has(encodeFilling(index)),
   };
 }
 
-/** Runs a step, and returns its outcome. The cursor has the number of a collection in four bytes, and a stored key. */
+/**
+ * Runs one step of the preparation, and returns its outcome for the host. The cursor says where to continue: the
+ * position of a collection in four bytes, followed by a stored key. It is empty for the first step.
+ */
 export function prepare(description: Bytes, cursor: Bytes): Bytes {
   const previous = readDescription(description);
   const { collections } = registry;
@@ -70,7 +75,8 @@ export function prepare(description: Bytes, cursor: Bytes): Bytes {
 
   for (const collection of collections) collection.activate?.(previous);
   startSchedules();
-  // The response 1 asks the host to report the existing sessions (session-hooks.ts).
+  // The outcome 0 ends the preparation. If a collection keeps entries for sessions, the byte 1 follows, and then the
+  // first session in the data. That asks the host to compare these sessions with its own (session-hooks.ts).
   const followsSessions = collections.some((collection) => collection.sessionsPrefix !== undefined);
   return followsSessions ? `\0\x01${sessionAfter(NIL_SESSION)}` : "\0";
 }

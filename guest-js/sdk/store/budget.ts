@@ -1,14 +1,15 @@
-// Limits for work that continues in another operation.
+// Splits long work, such as a migration, into steps. Each operation has limited *fuel* (counted instructions), so a
+// step ends when its budget is spent, and another operation continues.
 
 import type { Bytes } from "../runtime.ts";
 import { cursor } from "./cursor.ts";
 import { past } from "./store.ts";
 
-/** An entry costs as much fuel as this number of its bytes, roughly. */
+/** The fixed cost of visiting an entry: roughly the fuel for decoding this many bytes. */
 const ENTRY_BYTES = 256;
 /** For a step of a migration or preparation: at most 1,024 entries. */
 export const STEP_BYTES = 256 << 10;
-/** For a step while commands run, which they must hardly notice: at most 256 entries. */
+/** For a step of background work, which must hardly delay commands: at most 256 entries. */
 export const BACKGROUND_BYTES = 64 << 10;
 
 /** The work that an operation may still do. A module cannot read its fuel, so this counts decoded bytes. */
@@ -24,6 +25,7 @@ export class Budget {
     this.bytes -= ENTRY_BYTES + bytes;
   }
 
+  /** Counts bytes without the fixed cost of an entry. */
   spendExactly(bytes: number): void {
     this.bytes -= bytes;
   }

@@ -1,4 +1,5 @@
-// Decodes all stored data before a deployment (docs/internals/module-abi.md, "Check of the data").
+// Decodes all stored data before a deployment, to prove that the new module can read it
+// (docs/internals/module-abi.md, "Check of the data"). The host calls `checkData` once for each part of the data.
 
 import { Refusal, refusalOf } from "../errors.ts";
 import { isLibraryKey } from "../place.ts";
@@ -15,7 +16,12 @@ const ENTRIES_MAX = 1000;
 /** The name of an unknown collection is cut to this length. */
 const NAME_BYTES_MAX = 64;
 
-/** Decodes the entries from the key `start` on, up to a limit. Returns the response of `quorate_check_data`. */
+/**
+ * Decodes the entries from the key `start` on, up to a limit. Returns the number of decoded entries, the key at which
+ * to continue (empty at the end), and the names of unknown collections.
+ *
+ * `isPrepared` is false if the *preparation*, which repairs indexes (activation.ts), has not run for these entries.
+ */
 export function checkData(start: Bytes, isPrepared: boolean): Bytes {
   const owners = ownersByName();
   const entries = host.scan(start, "", 0, ENTRIES_MAX);
@@ -27,11 +33,12 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     const key = entries[at] as Bytes;
     const value = entries[at + 1] as Bytes;
     const name = key.split("\0", 1)[0] as Bytes;
+    // A key without a zero byte belongs to no collection.
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
     if (!owner && !belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
-    // The preparation replaces the entries of an index that do not fit.
+    // Skip the entries of indexes before the preparation, which replaces those that do not fit.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));
     if (refusal) {

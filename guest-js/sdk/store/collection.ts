@@ -20,7 +20,7 @@ const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
 const LEVELS_MAX = 100;
 
 export interface FiredTimer {
-  /** In microseconds. */
+  /** The time for which the timer was set, in microseconds since 1970. */
   due: number;
   key: Bytes;
   payload: Bytes;
@@ -35,7 +35,7 @@ export interface IndexDescription {
 export interface PreviousIndexes {
   /** Returns true if the replaced module has kept this index up to date. */
   kept(table: string, index: IndexDescription): boolean;
-  /** Returns true if the replaced module was still filling this staged index. */
+  /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
 }
 
@@ -53,7 +53,7 @@ export interface Collection {
   describeIndexes?(): { kept: IndexDescription[]; filling: IndexDescription[] };
   /** Repairs the data of another version, from the stored key `from` on. Returns the key at which to continue. */
   prepare?(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined;
-  /** Runs when all collections are prepared. May have effects. */
+  /** Runs when all collections are prepared. Unlike `prepare`, it may set timers. */
   activate?(previous: PreviousIndexes): void;
   /** Returns a report for operators, if the collection has one. */
   backgroundWork?(): object | undefined;
@@ -86,12 +86,16 @@ export interface Keys<K> {
   /** The first key after the collection. */
   readonly end: Bytes;
   readonly codec: KeyCodec<K>;
+  /** Encodes the start of a string, or the first items of a tuple. */
   readonly encodePrefix: (start: unknown) => Bytes;
   readonly encode: (key: unknown) => Bytes;
   readonly decode: (stored: Bytes) => K;
 }
 
-/** Each conversion first asks the runtime, which is fast, but handles only the usual keys (types/shape.ts). */
+/**
+ * Returns the conversions for the keys of a collection. Each first tries the runtime's C code, which is fast, but
+ * handles only the usual keys (types/shape.ts).
+ */
 export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const prefix = prefixOf(name);
   const codec = type?.key;
@@ -125,7 +129,10 @@ export interface Values<V> {
   readonly decode: (bytes: Bytes) => V;
 }
 
-/** Each conversion first asks the runtime. The slow ones handle the unusual values, and explain mistakes. */
+/**
+ * Returns the conversions for the values of a collection. Each first tries the runtime, which returns `BAD` or
+ * `undefined` if it gives up. The slow functions then handle the unusual values, and explain mistakes.
+ */
 export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
   const { read, shape } = type;
   const write = writeWhole(type);
@@ -175,6 +182,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
   };
 }
 
+/** Checks an entry that must have no value, such as that of a set or an index. */
 export function checkEmpty(name: string, value: Bytes): void {
   if (value !== "") throw malformedState(name, "expected no bytes");
 }

@@ -31,7 +31,7 @@ const SHORTHANDS = new Map([
   ["@yearly", "0 0 1 1 *"],
   ["@annually", "0 0 1 1 *"],
 ]);
-/** The most days that each month can have, by its number from 1. */
+/** The maximum number of days in each month, by its number from 1. */
 const MONTH_DAYS = [0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /** The values of each field. A day matches if it is in `days` or in `weekdays`. */
@@ -74,7 +74,8 @@ function parseFields(texts: string[], fail: Fail): Values {
     (texts[at] as string).split(",").flatMap((item) => valuesOf(item, field, fail)),
   ) as Values;
 
-  // If both fields for the day are restricted, either may match. If only one is, the other must match nothing.
+  // Cron joins the two fields for the day with "or": `0 0 1 * MON` is due on the 1st, and on each Monday. But a `*`
+  // does not take part: `0 0 * * MON` is due only on Mondays. So such a field gets an empty list.
   const isEvery = (text: string | undefined) => text === "*" || text === "*/1";
   const isEveryDay = isEvery(texts[2]);
   const isEveryWeekday = isEvery(texts[4]);
@@ -92,18 +93,19 @@ function parseFields(texts: string[], fail: Fail): Values {
 /** Returns the values of one item of a comma-separated list: `5`, `1-5` or `*`, perhaps with a step such as `/2`. */
 function valuesOf(item: string, field: Field, fail: Fail): number[] {
   const { name, min, max } = field;
-  const isWeek = max === 7;
+  const isWeekday = max === 7;
   // An open range of weekdays ends on Saturday, because 7 is Sunday again.
-  const end = isWeek ? 6 : max;
+  const end = isWeekday ? 6 : max;
   const [range, stepText] = splitOnce(item, "/");
   const [from, to] = splitOnce(range, "-");
 
   const first = range === "*" ? min : parseValue(from, field, fail);
+  // `5` is a single value, but `5/10` runs to the end of the field, as `*` does.
   let last = first;
   if (to !== undefined) last = parseValue(to, field, fail);
   else if (range === "*" || stepText) last = Math.max(first, end);
   // In `FRI-SUN`, Sunday is the 7.
-  if (isWeek && first > 0 && last === 0) last = 7;
+  if (isWeekday && first > 0 && last === 0) last = 7;
   if (first > last) fail(`the range "${range}" runs backwards`);
 
   const step = parseNumber(stepText ?? "1");
@@ -136,12 +138,16 @@ function splitOnce(text: string, separator: string): [before: string, after?: st
 /**
  * Returns the first minute after `after` at which the expression is due.
  *
- * If the clocks skip a matching time, it is due at the moment of the change. If they repeat one, it is due only the
- * first time. Neither rule applies to an expression for every hour, which simply keeps its rhythm.
+ * Take `30 2 * * *` on the days when the clocks change:
+ *
+ * - If they jump from 2:00 to 3:00, it is due at the moment of the jump.
+ * - If they go back from 3:00 to 2:00, it is due only at the first 2:30.
+ *
+ * Neither rule applies to an expression that matches every hour, such as `30 * * * *`. It stays due once an hour.
  */
 export function nextMinute({ fields, zone }: Cron, after: number): number {
   const [, hours] = fields;
-  const keepsRhythm = new Set(hours).size === 24;
+  const isEveryHour = new Set(hours).size === 24;
   // The search goes through the periods in which the zone has one offset.
   let period = periodOf(zone, after);
   let start = after + 1;
@@ -149,7 +155,7 @@ export function nextMinute({ fields, zone }: Cron, after: number): number {
     const local = firstMatch(fields, start + period.offset);
     const due = local - period.offset;
     if (due < period.end) {
-      if (keepsRhythm || !repeatsATime(zone, due)) return due;
+      if (isEveryHour || !repeatsATime(zone, due)) return due;
       start = due + 1;
       continue;
     }
@@ -157,7 +163,7 @@ export function nextMinute({ fields, zone }: Cron, after: number): number {
     start = period.end;
     period = periodOf(zone, start);
     const isSkipped = local < start + period.offset;
-    if (isSkipped && !keepsRhythm) return start;
+    if (isSkipped && !isEveryHour) return start;
   }
 }
 

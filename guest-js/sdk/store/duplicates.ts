@@ -10,7 +10,7 @@ import { KEY_BYTES_MAX, past, put, remove, removeRange, SCAN_KEYS_MAX } from "./
 
 /** A note has no value. Its key is this prefix, and then what its index entries share: the index's name and the field. */
 export const NOTES: Bytes = "quorate.duplicates\0";
-/** The number of notes that are read for a message. */
+/** The number of notes that are read to give examples in an error or a report. */
 const READ_MAX = 10;
 
 /** Returns the key of the note for the entries that begin with `field`, unless the store would refuse that key. */
@@ -30,7 +30,7 @@ export function hasNotes(indexPrefix: Bytes): boolean {
 
 /**
  * Deletes the notes of an index that is no longer staged. Notes beyond the limit of a scan stay. They are harmless,
- * because no note is trusted without a look at its entries.
+ * because a reader checks each note against the entries of the index.
  */
 export function deleteNotes(indexPrefix: Bytes): void {
   removeRange(NOTES + indexPrefix, past(NOTES + indexPrefix), SCAN_KEYS_MAX);

@@ -1,4 +1,4 @@
-// A single stored value.
+// An item: a collection with a single value. Its stored key is only the prefix of the collection.
 
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -44,6 +44,7 @@ export class Item<V> {
 
   /** In a migration: converts the value that another version stored with the type `old`. */
   migrate<W>(cx: Context, old: AnyType<W>, toNew: (old: W) => V): void {
+    // One value needs one step, so this pass returns no key at which to continue (migration.ts).
     const pass = () => {
       const bytes = host.get(this.key);
       if (bytes !== undefined) this.set(cx, toNew(valuesOf(this.name, old).decode(bytes)));

@@ -25,7 +25,7 @@ export interface JobLimits {
   leaseSeconds?: number;
 }
 
-/** A job may run more than once, although it is finished only once. */
+/** `J` is the payload of a job. Workers may run a job more than once, but the module accepts only one result. */
 export abstract class JobList<J> {
   /** The type of a whole job, for a query that returns jobs. */
   readonly type: Type<Job<J>>;
@@ -46,6 +46,7 @@ export abstract class JobList<J> {
   /** Deletes a job in any state, and returns it. */
   cancel(cx: Context, id: bigint): Job<J> | undefined {
     const job = this.records.job(id);
+    // `false`: the job does not count as finished.
     if (job) atomically(() => this.scheduler.delete(cx, job, false));
     return job;
   }
@@ -95,7 +96,7 @@ export abstract class JobList<J> {
     rename(oldName, this.records.name);
   }
 
-  /** Creates a job, and returns its id. `settings` override the limits of the collection. */
+  /** Creates a job for the workers with `capability`, and returns its id. `settings` override the usual limits. */
   protected add(cx: Context, payload: J, capability: string, settings?: JobLimits): bigint {
     const attempts = settings?.attempts ?? this.limits.attempts ?? 10;
     const leaseSeconds = settings?.leaseSeconds ?? this.limits.leaseSeconds ?? 60;

@@ -1,5 +1,11 @@
-// The stored form of jobs and their workers. All keys have the prefix of the collection. The totals have only
-// the prefix, and the other keys go on with one byte for their kind.
+// The stored form of jobs and their workers, for job-scheduler.ts. A *worker* is a session that takes jobs. Its
+// *capabilities*, such as `resize=v1`, say which ones, and it has a *slot* for each job that it takes at a time.
+//
+// A worker *loses* a job if it does not report on it in time. *Typed* jobs (typed-jobs.ts) are those whose reports the
+// library handles itself.
+//
+// All keys begin with the prefix of the collection. The totals are stored under the prefix alone. The other keys
+// continue with one byte for their kind.
 
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
@@ -16,8 +22,9 @@ import { past, put, remove, valueTooLarge } from "./store.ts";
 const { fromIntegerKey, toIntegerKey } = host;
 
 const JOB_BYTES_MAX = 128 << 10;
-/** A worker gets no more jobs once this many leases for each of its slots have expired since its last report. */
+/** A worker gets no more jobs once it has lost this many for each of its slots, without a report in between. */
 export const LOST_PER_SLOT_MAX = 3;
+/** The totals are six numbers of eight bytes. */
 const NO_TOTALS = "\0".repeat(6 * 8);
 
 // The byte for each kind of key.
@@ -27,14 +34,14 @@ const WAITING = "\x01";
 /** The list of the failed jobs, by id. */
 const FAILED = "\x02";
 const WORKER = "\x03";
-/** The list of the workers with a free slot, once for each of their capabilities. */
+/** The list of the free workers, by capability, number of jobs, `since` and session. So the least busy one is first. */
 const FREE = "\x04";
 // Only typed jobs have these two: the idempotency key, and a result that waits for `onDone`.
 export const KEY = "\x05";
 export const RESULT = "\x06";
 
-/** The rest of the keys of each kind. Free workers are ordered by the number of their jobs, and by `since`. */
-const KEYS: Record<string, KeyType<unknown>> = {
+/** The type of what follows the kind in a key. */
+const KEY_TYPES: Record<string, KeyType<unknown>> = {
   [JOB]: t.u64(),
   [WAITING]: t.tuple(t.string(), t.u64()),
   [FAILED]: t.u64(),
@@ -42,7 +49,6 @@ const KEYS: Record<string, KeyType<unknown>> = {
   [FREE]: t.tuple(t.string(), t.u32(), t.u64(), t.uuid()),
 };
 
-/** A session with capabilities. */
 const workerFields = {
   session: t.uuid(),
   capabilities: t.array(t.string()),
@@ -67,6 +73,7 @@ export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
 /** Decodes the id at the end of a key. */
 export const idOf = (key: Bytes): bigint => BigInt(fromIntegerKey(key, key.length - 8, 8, false));
 
+/** Returns true if a worker may get another job. */
 export function isFree({ jobs, slots, lost }: Worker): boolean {
   return jobs.length < slots && lost < LOST_PER_SLOT_MAX * slots;
 }
@@ -77,7 +84,7 @@ export class JobRecords<J> {
   readonly jobsPrefix: Bytes;
   readonly workersPrefix: Bytes;
   readonly values: Values<Job<J>>;
-  /** The capability of all workers, if the jobs are typed. Older jobs may name another one. */
+  /** Only for typed jobs: the capability of all workers. Jobs of an earlier module version may name a different one. */
   readonly capability: string | undefined;
   private readonly workers: Values<Worker>;
   private readonly plainWorkers: Values<Worker>;
@@ -107,26 +114,28 @@ export class JobRecords<J> {
     };
   }
 
+  /** Returns a job as it is stored. */
   bytesOf(id: bigint): Bytes | undefined {
     return host.get(this.prefix + JOB + idKey(id));
   }
 
-  /** `budget` counts the size of the job. */
+  /** Reads a job, and charges its size to `budget`. */
   job(id: bigint, budget?: Budget): Job<J> | undefined {
     const bytes = this.bytesOf(id);
     budget?.spend(bytes?.length ?? 0);
     return bytes === undefined ? undefined : this.values.decode(bytes);
   }
 
-  /** Returns the keys of the jobs with larger ids than `id`, or those of the failed ones. */
+  /** Returns the range of keys with larger ids than `id`, among all jobs or in the list of the failed ones. */
   idsAfter(id: bigint, kind: "all" | "failed"): Span {
     const prefix = this.prefix + (kind === "all" ? JOB : FAILED);
     return { prefix: this.prefix, start: past(prefix + idKey(id)), end: past(prefix) };
   }
 
-  /** Stores a job in a new state. If it was waiting, the caller removes it from that list. */
+  /** Stores a job in a new state, and updates the totals. If it was waiting, the caller removes it from that list. */
   save(job: Job<J>, state: JobState): void {
     const totals = this.totals();
+    // Ids count the submitted jobs from 1.
     const isNew = job.id > totals.submitted;
     if (isNew) totals.submitted++;
     else totals[job.state]--;
@@ -140,6 +149,7 @@ export class JobRecords<J> {
     if (listed) put(listed, "");
   }
 
+  /** Deletes a job, and updates the totals. `isFinished` is false for a cancelled job. */
   delete(job: Job<J>, isFinished: boolean): void {
     const totals = this.totals();
     totals[job.state]--;
@@ -159,10 +169,11 @@ export class JobRecords<J> {
     totals.failed--;
     this.setTotals(totals);
     remove(oldest);
+    // The last eight bytes are the id.
     this.removeJob(oldest.slice(-8));
   }
 
-  /** Returns the key of the oldest job that waits for one of these capabilities. */
+  /** Returns the `WAITING` key of the oldest job that waits for one of these capabilities. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
     if (this.capability) {
       // A worker of typed jobs takes them all, whichever capability they name.
@@ -177,9 +188,10 @@ export class JobRecords<J> {
     return oldest;
   }
 
-  /** Returns the free worker with the fewest jobs, other than the session `except`. */
+  /** Returns the session of the free worker with the fewest jobs, other than `except`. */
   freeWorker(capability: string, except: string | null): Bytes | undefined {
     const prefix = this.prefix + FREE + host.toStringKey(this.capability ?? capability);
+    // Read two keys, because the first may be that of `except`.
     const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
     // The last 16 bytes of a key are the session.
     const first = next()?.[0].slice(-16);
@@ -191,7 +203,7 @@ export class JobRecords<J> {
     return this.workers.load(this.workersPrefix + session);
   }
 
-  /** Replaces the stored state `old` of a worker. */
+  /** Adds, changes or removes a worker, with its `FREE` keys. `old` is its stored state, and `worker` its new one. */
   replaceWorker(session: Bytes, old: Worker | undefined, worker: Worker | undefined): void {
     for (const key of this.freeKeys(session, old)) remove(key);
     for (const key of this.freeKeys(session, worker)) put(key, "");
@@ -199,15 +211,17 @@ export class JobRecords<J> {
     else remove(this.workersPrefix + session);
   }
 
+  /** Throws unless a stored entry of the collection can be decoded. */
   checkEntry(key: Bytes, value: Bytes): void {
     const kind = key.charAt(this.prefix.length);
     if (kind === "") {
+      // This key is that of the totals. Reading them checks them.
       this.totals();
       return;
     }
-    const rest = KEYS[kind];
-    if (!rest) throw malformedState(this.name, "a key of another type");
-    keysOf(this.name, rest).decode(this.prefix + key.slice(this.prefix.length + 1));
+    const keyType = KEY_TYPES[kind];
+    if (!keyType) throw malformedState(this.name, "a key of another type");
+    keysOf(this.name, keyType).decode(this.prefix + key.slice(this.prefix.length + 1));
     if (kind === JOB) this.values.decode(value);
     else if (kind === WORKER) this.workers.decode(value);
     else checkEmpty(this.name, value);

@@ -1,7 +1,7 @@
 // Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
 //
-// A worker is a session with capabilities, and has a slot for each job that it takes at a time. A job is in one of
-// four states:
+// A worker is a session with *capabilities*, such as `resize=v1`, which say which jobs it can do. It has a slot for
+// each job that it takes at a time. A job is in one of four states:
 //
 // - *waiting*: no worker is free. The next free worker gets the oldest waiting job.
 // - *running*: a worker has it, and must report before its lease expires. A job that is done is deleted.
@@ -13,6 +13,9 @@
 //
 // A worker that confirms its jobs gets each one as an *offer* first. The attempt counts only from the confirmation on,
 // so a dead worker uses up no attempts.
+//
+// A worker *loses* a job if the lease expires. `worker.lost` counts these jobs since the worker's last report. At a
+// limit, the worker counts as unresponsive, and gets no more jobs until it reports again.
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -29,8 +32,11 @@ import { cancelTimer, remove, setTimer } from "./store.ts";
 export const CAPABILITY_BYTES_MAX = 256;
 /** An operation moves jobs to or from a worker until they reach this size. A timer moves the rest. */
 const MOVED_BYTES_MAX = 64 << 10;
-/** The key of a job's timer ends with its id. With this bit, the timer instead restarts those of all later jobs. */
-const RESTART = 1n << 63n;
+/**
+ * The key of a job's timer ends with the job's id. No id has this bit, so it marks another kind of timer:
+ * `RESTART_BIT + id` continues `restartTimers` after the job with this id.
+ */
+const RESTART_BIT = 1n << 63n;
 const ERROR_BYTES_MAX = 1024;
 /** The oldest failed jobs beyond this number are deleted. */
 const FAILED_MAX = 10_000;
@@ -66,7 +72,7 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Gives a job to the free worker with the fewest jobs. If there is none, the job waits. */
   assignOrWait(cx: Context, job: Job<J>): void {
-    // The worker that has just lost the job does not get it again at once.
+    // Leave out `job.worker`, who has just had the job.
     const session = this.records.freeWorker(job.capability, job.worker);
     job.worker = null;
     if (session) this.updateWorker(session, (worker) => this.assign(cx, worker, job));
@@ -82,7 +88,7 @@ export abstract class JobScheduler<J> implements Collection {
     });
   }
 
-  /** Gives jobs again to a worker that has missed an offer. */
+  /** Handles a worker's report that it is ready: it no longer counts as unresponsive, and gets jobs again. */
   resume(cx: Context): void {
     this.updateWorker(fromUuid(cx.requireSession()), (worker) => {
       worker.lost = 0;
@@ -95,10 +101,13 @@ export abstract class JobScheduler<J> implements Collection {
     const session = job.worker as string;
     this.endAttempt(cx, job, error, "after-backoff");
     this.release(cx, session, job.id);
-    this.report(cx, job);
+    this.notifyIfFailed(cx, job);
   }
 
-  /** Takes a job from its worker, and lets a timer end the attempt. The cluster repeats a timer that fails. */
+  /**
+   * Frees the worker, and pauses the job without running a function of the module's author. `endPause` runs such a
+   * function later, in the job's timer, which the cluster repeats if it fails.
+   */
   postpone(cx: Context, job: Job<J>, error: string): void {
     const session = job.worker as string;
     job.error = truncate(error, ERROR_BYTES_MAX);
@@ -108,7 +117,7 @@ export abstract class JobScheduler<J> implements Collection {
     this.release(cx, session, job.id);
   }
 
-  /** Returns a job of the calling session. */
+  /** Returns the job, if the calling session has it. Otherwise refuses the command. */
   assigned(cx: ReadContext, id: bigint): Job<J> {
     const session = cx.requireSession();
     const job = this.records.job(id);
@@ -116,6 +125,7 @@ export abstract class JobScheduler<J> implements Collection {
     throw new Refusal(Refusal.NOT_ASSIGNED, `this session does not have job ${id}, perhaps not any more`);
   }
 
+  /** Deletes a job in any state, and frees its worker. With `isFinished`, the totals count the job as finished. */
   delete(cx: Context, job: Job<J>, isFinished: boolean): void {
     this.records.delete(job, isFinished);
     if (job.state === "running" || job.state === "pausing") cancelTimer(this.timerKey(job.id));
@@ -132,13 +142,19 @@ export abstract class JobScheduler<J> implements Collection {
     this.records.checkEntry(key, value);
   }
 
-  /** Restarts all timers. If they fired in a version without this collection, their jobs would never continue. */
+  /**
+   * At a deployment, restarts the timers of all jobs. The replaced module may have lacked this collection, and so
+   * ignored the timers that fired while it was active.
+   */
   activate(): void {
     const { running, pausing } = this.records.totals();
-    if (running + pausing > 0) setTimer(this.timerKey(RESTART), host.time());
+    if (running + pausing > 0) setTimer(this.timerKey(RESTART_BIT), host.time());
   }
 
-  /** Makes a new session a worker, and gives it waiting jobs. With `confirms`, it gets them as offers. */
+  /**
+   * Makes a new session a worker, and gives it waiting jobs. With `confirms`, it gets them as offers. Returns false if
+   * the session has no usable capability, or is a worker already.
+   */
   begin(cx: Context, session: Bytes, list: CapabilityList, confirms = false): boolean {
     const capabilities = list
       .filter(([name]) => name !== SLOTS)
@@ -164,7 +180,7 @@ export abstract class JobScheduler<J> implements Collection {
     const budget = new Budget(MOVED_BYTES_MAX);
     while (worker.jobs.length > 0) {
       if (budget.isSpent) {
-        // Without slots, the worker only keeps the list of the other jobs.
+        // Store the worker again, with the remaining jobs for the next operation. Without slots, it gets no new ones.
         this.records.replaceWorker(session, undefined, { ...worker, slots: 0 });
         return false;
       }
@@ -174,10 +190,10 @@ export abstract class JobScheduler<J> implements Collection {
         this.withdraw(cx, job);
         continue;
       }
-      // The worker gave the job back on purpose, so this attempt does not count.
+      // A worker that closes its session gives the job back on purpose. So add the attempt that `endAttempt` takes.
       if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
       this.endAttempt(cx, job, "the session of the worker has ended", "at-once");
-      this.report(cx, job);
+      this.notifyIfFailed(cx, job);
     }
     return true;
   }
@@ -189,11 +205,12 @@ export abstract class JobScheduler<J> implements Collection {
       return true;
     }
     if (!key.startsWith(this.records.prefix)) return false;
+    // An id has 8 bytes.
     if (key.length !== this.records.prefix.length + 8)
       throw malformedState(this.name, "a key of another type");
     const id = idOf(key);
-    if (id >= RESTART) {
-      this.restartTimers(id - RESTART);
+    if (id >= RESTART_BIT) {
+      this.restartTimers(id - RESTART_BIT);
       return true;
     }
     const job = this.records.job(id);
@@ -205,11 +222,12 @@ export abstract class JobScheduler<J> implements Collection {
   /** Tells a worker that it has got a job. */
   protected abstract send(cx: Context, worker: Worker, job: Job<J>): void;
 
+  /** Starts the next attempt after a backoff. A job from `postpone` may have none left, and then fails. */
   protected endPause(cx: Context, job: Job<J>): void {
     if (job.attemptsLeft > 0) this.assignOrWait(cx, job);
     else {
       this.records.save(job, "failed");
-      this.report(cx, job);
+      this.notifyIfFailed(cx, job);
     }
   }
 
@@ -229,9 +247,10 @@ export abstract class JobScheduler<J> implements Collection {
       if (job.state === "running" || job.state === "pausing") this.startTimer(job);
       last = job.id;
     }
-    if (last !== undefined) setTimer(this.timerKey(RESTART + last), host.time());
+    if (last !== undefined) setTimer(this.timerKey(RESTART_BIT + last), host.time());
   }
 
+  /** Gives a job to a worker, as an offer if the worker confirms its jobs. The caller must store the worker. */
   private assign(cx: Context, worker: Worker, job: Job<J>): void {
     worker.jobs.push(job.id);
     worker.since = host.time();
@@ -273,18 +292,18 @@ export abstract class JobScheduler<J> implements Collection {
   /** Takes a job away from a worker that has reported, and gives the worker others. */
   private release(cx: Context, session: string, id: bigint): void {
     this.updateWorker(fromUuid(session), (worker) => {
-      leave(worker, id);
+      freeSlot(worker, id);
       worker.lost = 0;
       this.assignWaiting(cx, worker);
     });
   }
 
-  /** Takes a job away from a worker that has not reported in time. */
+  /** Takes a job away from a worker that has not confirmed the offer in time, or not reported within the lease. */
   private endLease(cx: Context, session: Bytes, job: Job<J>): void {
     let wasOffer = false;
     this.updateWorker(session, (worker) => {
       wasOffer = takeOffer(worker, job.id);
-      leave(worker, job.id);
+      freeSlot(worker, job.id);
       const lostMax = LOST_PER_SLOT_MAX * worker.slots;
       if (wasOffer) {
         // After one missed offer, the worker gets no more jobs until it reports.
@@ -302,10 +321,10 @@ export abstract class JobScheduler<J> implements Collection {
     }
     this.endAttempt(cx, job, "the worker did not report in time", "at-once");
     this.updateWorker(session, (worker) => this.assignWaiting(cx, worker));
-    this.report(cx, job);
+    this.notifyIfFailed(cx, job);
   }
 
-  /** Counts a failed attempt, and moves the job to its next state. The caller must then call `report`. */
+  /** Counts a failed attempt, and moves the job to its next state. The caller must then call `notifyIfFailed`. */
   private endAttempt(cx: Context, job: Job<J>, error: string, retry: Retry): void {
     cancelTimer(this.timerKey(job.id));
     job.error = truncate(error, ERROR_BYTES_MAX);
@@ -319,8 +338,11 @@ export abstract class JobScheduler<J> implements Collection {
     if (job.attemptsLeft > 0) this.startTimer(job);
   }
 
-  /** Runs `onFailed` for a failed job. That may use this collection, so the workers must be stored first. */
-  private report(cx: Context, job: Job<J>): void {
+  /**
+   * If the job has failed for good, runs `onFailed`, and deletes the oldest failed jobs beyond the limit. `onFailed`
+   * may use this collection, so never call this inside `updateWorker`, where the worker is not stored yet.
+   */
+  private notifyIfFailed(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
     synchronous(this.onFailed?.(cx, job));
     this.records.limitFailed(FAILED_MAX);
@@ -341,15 +363,14 @@ function backoffSeconds(attempt: number): number {
   return Math.min(2 ** Math.max(attempt - 1, 0), BACKOFF_SECONDS_MAX);
 }
 
-/** Returns the number of slots that a session asks for. A value that Rust would not parse as a `u32` means 1. */
+/** Returns the number of slots that a session asks for. As in the library for Rust, anything but a `u32` means 1. */
 function slotsOf(capabilities: CapabilityList): number {
   const wanted = capabilities.find(([name]) => name === SLOTS)?.[1] ?? "";
   const isValid = /^\+?\d+$/.test(wanted) && Number(wanted) <= U32_MAX;
   return isValid ? Math.min(Number(wanted), SLOTS_MAX) : 1;
 }
 
-/** Frees the slot of a job. */
-function leave(worker: Worker, id: bigint): void {
+function freeSlot(worker: Worker, id: bigint): void {
   worker.jobs = worker.jobs.filter((other) => other !== id);
   takeOffer(worker, id);
   worker.since = host.time();

@@ -1,4 +1,5 @@
-// A job, as the module and the workers see it.
+// A job, as the module and the workers see it. A *worker* is a client that does work outside the module, such as
+// sending a mail.
 
 import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
@@ -39,6 +40,7 @@ const State = t
   .describe("The state of a job.")
   .named("JobState");
 
+/** Returns the type of a job with this payload. The descriptions go into the schema. */
 export function jobType<J>(payload: AnyType<J>): Type<Job<J>> {
   const fields = {
     id: t.u64().describe("The jobs of a collection are numbered 1, 2, 3 and so on."),

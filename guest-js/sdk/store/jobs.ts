@@ -1,5 +1,7 @@
-// Jobs whose workers report with the author's own commands, and the function `jobs`. That function declares these if
-// its options have a `capability`, and otherwise typed jobs (typed-jobs.ts).
+// The function `jobs`, which declares work for *workers*: clients that run outside the module. There are two kinds:
+//
+// - With the option `capability`, it returns `Jobs` of this file. Workers report with the author's own commands.
+// - Otherwise it returns *typed jobs*, whose workers report with a command of the library (typed-jobs.ts).
 
 import { byteLength } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -65,7 +67,7 @@ export class Jobs<J> extends JobList<J> {
     atomically(() => this.scheduler.fail(cx, job, error));
   }
 
-  /** Starts the lease again, because the calling session is still busy with the job. */
+  /** Restarts the time limit (`leaseSeconds`) of a job, because the calling session is still busy with it. */
   renew(cx: Context, id: bigint): void {
     this.scheduler.startTimer(this.scheduler.assigned(cx, id));
   }

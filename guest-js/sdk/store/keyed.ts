@@ -1,4 +1,4 @@
-// The functions that maps, sets and tables share.
+// The base class of maps, sets and tables, with the methods that need only their keys.
 
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -39,7 +39,7 @@ export abstract class Keyed<K> {
     rename(oldName, this.name, this.passesAfterConversion());
   }
 
-  /** Calls `each` for the stored entries with this prefix, in the steps of a migration. */
+  /** Calls `each` for the stored entries with this prefix, in the steps of a migration. Then runs `then`. */
   protected convert(
     prefix: Bytes,
     each: (key: Bytes, value: Bytes, budget: Budget) => void,
@@ -50,10 +50,12 @@ export abstract class Keyed<K> {
     convert(this.name, [pass, ...then, ...this.passesAfterConversion()]);
   }
 
+  /** Returns work that must follow each conversion or rename. A table repairs its indexes here. */
   protected passesAfterConversion(): Pass[] {
     return [];
   }
 
+  /** Returns the stored keys within the bounds. */
   protected span(bounds: Bounds<K> | undefined): Span {
     return spanOf(this.storedKeys, bounds);
   }

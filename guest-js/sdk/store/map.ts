@@ -34,8 +34,8 @@ export class StoredMap<K, V> extends Keyed<K> {
     const { load, encode } = this.storedValues;
     const keyShape = keyType.shape;
     const shape = valueType.shape;
-    // Most commands consist of these two, so they skip the wrappers of collection.ts and ask the runtime directly. For
-    // an unusual key or value, the runtime returns `undefined` or `BAD`, and the wrappers take over.
+    // `get` and `set` are the hot path, so they call the runtime's C code directly. For an unusual key or value, the
+    // runtime returns `undefined` or `BAD`, and the slower functions of collection.ts take over.
     this.get = (_, key) => {
       const value = getAs(shape, toKeyAs(keyShape, key, prefix) ?? encodeKey(key), BAD);
       return value === BAD ? load(encodeKey(key)) : (value as V | undefined);
@@ -89,6 +89,7 @@ export class StoredMap<K, V> extends Keyed<K> {
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
     const oldValues = valuesOf(this.name, old);
+    // A table's rows may begin with a version (row-versions.ts). All of them must have the type `old`.
     requireOneVersion(this.name);
     const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
       const oldValue = oldValues.decode(withoutVersion(value));
@@ -103,6 +104,7 @@ export class StoredMap<K, V> extends Keyed<K> {
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
   migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
     this.convert(this.storedKeys.prefix, (key, value, budget) => {
+      // `each` may write, so charge the cost of one more entry.
       budget.spend(0);
       synchronous(each(this.storedValues.decode(value), this.storedKeys.decode(key)));
     });

@@ -3,9 +3,10 @@
 // A *conversion* is a call such as `map.migrate` or `renameFrom` in the author's migration function. It consists of
 // *passes* over stored keys.
 //
-// A closure cannot outlive its operation. So a conversion that has used up its budget leaves the module's
-// function with an exception, and the next step calls the function again. The cursor has the finished
-// conversions, which are then skipped, and the position in the current one.
+// Each step is an operation of its own, and the author's function cannot be suspended between two of them. So a
+// conversion that has used up the step's budget *pauses*: it throws an exception, which `runStep` catches. The next
+// step calls the author's function again from the start. The cursor says which conversions are finished, so that they
+// are skipped, and where the paused one continues.
 
 import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -17,7 +18,9 @@ import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
 import { deleteRecord, requireOneVersion } from "./table-record.ts";
 
 export interface MigrationStep {
+  /** The state version of the data before the migration. */
   readonly from: number;
+  /** The state version afterwards. */
   readonly to: number;
   /** The text of `--argument`. */
   readonly argument: string;
@@ -36,54 +39,57 @@ export type Pass = (from: Bytes, budget: Budget) => Bytes | undefined;
 interface Progress {
   /** The names of the finished conversions. A migration across several versions can have a name twice. */
   finished: string[];
-  /** The pass of the first unfinished conversion. */
+  /** The index of the current pass, in the first unfinished conversion. */
   pass: number;
   /** The cursor that the author's function has returned. */
   cursor?: string | undefined;
 }
 
 /** The state of the running step. */
-interface Conversions {
+interface StepState {
   progress: Progress;
   /** The position in the current pass. */
   from: Bytes;
   /** The names of the conversions that the author's function has called in this step. */
   called: string[];
   budget: Budget;
-  /** The number of changes after the last conversion. */
-  changes: number;
+  /** The value of `changeCount()` when the last conversion ended. It shows whether the author has written since. */
+  expectedChanges: number;
+  /** True while a conversion runs, because conversions must not nest. */
   isConverting: boolean;
-  /** The exception with which a conversion has ended the step. */
+  /** The exception with which a conversion has ended the step. With `isPause`, only its budget was used up. */
   stop?: { error: unknown; isPause: boolean };
 }
 
-let conversions: Conversions | undefined;
+let runningStep: StepState | undefined;
 
-const changes = () => writeCount + effectCount;
+const changeCount = () => writeCount + effectCount;
 const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
 
 /** Continues the conversion of a collection, unless an earlier step has finished it. */
 export function convert(name: string, passes: Pass[]): void {
-  const state = conversions;
+  const state = runningStep;
   if (!state || state.isConverting) throw misuse(`${name} can be converted only directly in a migration`);
   const timesIn = (names: string[]) => names.filter((other) => other === name).length;
   state.called.push(name);
+  // The function may convert the same collection twice. Its second call is finished if `finished` has the name twice.
   const isFinished = timesIn(state.called) <= timesIn(state.progress.finished);
   if (!state.stop && !isFinished) {
     state.isConverting = true;
     try {
-      if (run(state, name, passes)) state.progress.finished.push(name);
+      if (runPasses(state, name, passes)) state.progress.finished.push(name);
       else state.stop = { error: misuse("the conversion continues in the next step"), isPause: true };
     } catch (error) {
       state.stop = { error, isPause: false };
     }
     state.isConverting = false;
-    state.changes = changes();
+    state.expectedChanges = changeCount();
   }
+  // This also throws again if the author has caught the exception of an earlier conversion.
   if (state.stop) throw state.stop.error;
 }
 
-/** Returns a pass after which nothing is known about the versions of a collection's rows. */
+/** Returns a pass that deletes the record of a table's row versions (table-record.ts), which is outdated by then. */
 export function forgetVersions(name: string): Pass {
   return () => {
     deleteRecord(name);
@@ -115,10 +121,15 @@ export function deleteCollection(_cx: Context, name: string): void {
   convert(name, [removeAll, forgetVersions(name)]);
 }
 
-/** Returns true if the conversion is finished. Mistakes fail with small data too, so that tests show them. */
-function run(state: Conversions, name: string, passes: Pass[]): boolean {
-  // Each step would repeat the earlier change.
-  if (changes() !== state.changes) throw misuse(`convert ${name} before all other changes of the migration`);
+/**
+ * Runs the passes of a conversion, and returns true if it is finished. Code that would only go wrong across several
+ * steps is refused even if one step is enough, so that tests with little data show the mistake.
+ */
+function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
+  // Each step calls the author's function again, and so would repeat a change that comes before a conversion.
+  if (changeCount() !== state.expectedChanges) {
+    throw misuse(`convert ${name} before all other changes of the migration`);
+  }
   const effects = effectCount;
   for (const pass of passes.slice(state.progress.pass)) {
     const next = pass(state.from, state.budget);
@@ -131,7 +142,10 @@ function run(state: Conversions, name: string, passes: Pass[]): boolean {
   return true;
 }
 
-/** Runs a step, and returns the cursor for the next one. The module does not see the steps of conversions. */
+/**
+ * Runs a step, and returns the cursor for the next one, or `undefined` after the last. That cursor, later passed as
+ * `saved`, has the `Progress`, a zero byte, and the position in the current pass.
+ */
 export function runStep(
   cx: Context,
   migrate: Migration,
@@ -140,33 +154,33 @@ export function runStep(
 ): Bytes | undefined {
   const end = saved.indexOf("\0");
   const progress = host.fromJson(saved.slice(0, end)) as Progress;
-  const state: Conversions = {
+  const state: StepState = {
     progress,
     from: saved.slice(end + 1),
     called: [],
     budget: new Budget(STEP_BYTES),
-    changes: changes(),
+    expectedChanges: changeCount(),
     isConverting: false,
   };
-  conversions = state;
+  runningStep = state;
   phase.current = "migrating";
   try {
     const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
     // The function has returned although a conversion threw, so it has caught that exception.
-    if (state.stop) throw state.stop.isPause ? caught() : state.stop.error;
+    if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
     if (typeof result?.cursor !== "string") return undefined;
     progress.cursor = result.cursor;
   } catch (error) {
     if (!state.stop?.isPause) throw error;
     // A pause must arrive here as it was thrown, and without further changes.
-    if (error !== state.stop.error || changes() !== state.changes) throw caught();
+    if (error !== state.stop.error || changeCount() !== state.expectedChanges) throw mustNotCatch();
   } finally {
-    conversions = undefined;
+    runningStep = undefined;
     phase.current = "running";
   }
   return `${host.toJson(progress)}\0${state.from}`;
 }
 
-function caught(): Refusal {
+function mustNotCatch(): Refusal {
   return misuse("a migration must not catch the exception of a conversion");
 }

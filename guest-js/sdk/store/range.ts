@@ -1,5 +1,8 @@
 // A range: the entries of a collection or index between two bounds, in order. It is lazy, and reads the store only as
 // far as the caller takes items.
+//
+// An *entry* is a stored key and value. A *row* is the entry itself, or for an index, the table's entry to which it
+// points. An *item* is what the caller gets: the decoded row, after each `map`.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
@@ -13,13 +16,16 @@ import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
-/** The limits for the entries that the filter of one page skips. They leave fuel for the rest of the operation. */
+/** The limits for the entries that the filter of one page skips. They keep the operation within its fuel limit. */
 const SKIPPED_MAX = 10_000;
 const SKIPPED_BYTES_MAX = 4 << 20;
+/** Maximum number of entries in the first scan of `take` or `page`. */
+const FIRST_BATCH_MAX = 64;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
-/** Stands for an item that a filter has dropped, or whose row the loop has met before. */
+/** Stands for an item that a filter has dropped, or whose row was seen before (`newSeenSet`). */
 const SKIPPED: unique symbol = Symbol("skipped");
 
+/** The start of a key: any string for a string, and `[a]`, `[a, b]` or `[]` for the tuple `[a, b]`. */
 type Prefix<K> = K extends string
   ? string
   : K extends Uint8Array
@@ -44,11 +50,14 @@ export interface Span {
   readonly prefix: Bytes;
   readonly start: Bytes;
   readonly end: Bytes;
-  /** The length of the prefix and the encoded key, if the bounds allow only one key. */
+  /** Only with the bound `eq`: the length of its stored key. In the entry of an index, the row's key begins here. */
   readonly keyEnd?: number | undefined;
 }
 
-/** Converts bounds to stored keys. In an index, more bytes follow the encoded key, so a bound uses `past` to cover them. */
+/**
+ * Converts bounds to stored keys. `past(key)` is the first key that does not begin with `key`. So it also works for an
+ * index, whose entries continue with the key of their row.
+ */
 export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
   const prefix = keys.prefix;
   let start = prefix;
@@ -76,7 +85,7 @@ export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
   return { prefix, start, end, keyEnd };
 }
 
-/** Returns `limit` within the number of keys that one scan visits. */
+/** Clamps `limit` between `min` and the maximum number of keys that one scan visits. */
 export function clamped(limit: number, min: number): number {
   if (typeof limit !== "number" || Number.isNaN(limit))
     throw new TypeError(`the limit ${limit} is not a number`);
@@ -87,40 +96,41 @@ export function clamped(limit: number, min: number): number {
 export class Range<T> implements Iterable<T> {
   // With `declare`, the constructor sets each field only once.
   declare private readonly span: Span;
+  /** The flags of the scan: `DESCENDING` and `KEYS_ONLY` of cursor.ts, or 0. */
   declare private readonly flags: number;
   declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
   /** Finds the row for the entry of an index. */
   declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
-  /** `decode` without the `map`s after the last filter. It tells whether an entry is skipped. Absent without a filter. */
-  declare private readonly sieve: Range<unknown>["decode"] | undefined;
+  /** Only with a filter: `decode` up to the last one. It tells whether a row is skipped, and runs no later `map`. */
+  declare private readonly lastFilter: Range<unknown>["decode"] | undefined;
 
   constructor(
     span: Span,
     flags: number,
     decode: Range<T>["decode"],
     rowOf?: (key: Bytes) => Entry,
-    sieve?: Range<unknown>["decode"],
+    lastFilter?: Range<unknown>["decode"],
   ) {
     this.span = span;
     this.flags = flags;
     this.decode = decode;
     this.rowOf = rowOf;
-    this.sieve = sieve;
+    this.lastFilter = lastFilter;
   }
 
   /** Starts with the largest key. */
   descending(): Range<T> {
-    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf, this.sieve);
+    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf, this.lastFilter);
   }
 
   map<U>(convert: (item: T) => U): Range<U> {
-    return new Range<U>(this.span, this.flags, this.followedBy(convert), this.rowOf, this.sieve);
+    return new Range<U>(this.span, this.flags, this.followedBy(convert), this.rowOf, this.lastFilter);
   }
 
   /** Skipped items are read too. An index is cheaper. */
   filter(keep: (item: T) => boolean): Range<T> {
-    const sieve = this.followedBy((item) => (synchronous(keep(item)) ? item : SKIPPED));
-    return new Range<T>(this.span, this.flags, sieve, this.rowOf, sieve);
+    const lastFilter = this.followedBy((item) => (synchronous(keep(item)) ? item : SKIPPED));
+    return new Range<T>(this.span, this.flags, lastFilter, this.rowOf, lastFilter);
   }
 
   first(): T | undefined {
@@ -129,12 +139,13 @@ export class Range<T> implements Iterable<T> {
 
   take(count: number): T[] {
     const items: T[] = [];
-    const next = cursor(this.span.start, this.span.end, this.flags, Math.min(clamped(count, 1), 64));
-    const met = this.metRows();
+    const firstBatch = Math.min(clamped(count, 1), FIRST_BATCH_MAX);
+    const nextEntry = cursor(this.span.start, this.span.end, this.flags, firstBatch);
+    const seen = this.newSeenSet();
     while (items.length < count) {
-      const entry = next();
+      const entry = nextEntry();
       if (!entry) break;
-      const item = this.itemOf(entry, met);
+      const item = this.itemOf(entry, seen);
       if (item !== SKIPPED) items.push(item);
     }
     return items;
@@ -145,33 +156,34 @@ export class Range<T> implements Iterable<T> {
   }
 
   *[Symbol.iterator](): Iterator<T> {
-    const next = cursor(this.span.start, this.span.end, this.flags);
-    const met = this.metRows();
-    for (let entry = next(); entry; entry = next()) {
-      const item = this.itemOf(entry, met);
+    const nextEntry = cursor(this.span.start, this.span.end, this.flags);
+    const seen = this.newSeenSet();
+    for (let entry = nextEntry(); entry; entry = nextEntry()) {
+      const item = this.itemOf(entry, seen);
       if (item !== SKIPPED) yield item;
     }
   }
 
   /**
-   * Returns the items behind the cursor `previous`, which is `next` of the previous page. A page has `limit`
+   * Returns the items after the cursor `previous`, which is `next` of the previous page. A page has `limit`
    * items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there is more.
    *
    * `next` is the key of the last item. A client can read it, so it is never that of an item that `filter` skips.
    *
-   * `until`, an earlier `next` of this page, fixes its end. The page may then grow to twice its limit, and `next` is
-   * `until`. A page that has grown further returns its first half, with the cursor at which to split it.
+   * `until` is for a live query that reads a page again: pass the `next` that the page had before, to fix its end.
+   * The page may then grow to twice its limit, and `next` is `until`. A page that has grown further returns its first
+   * half, with the cursor at which to split it.
    */
   page(previous: string | null | undefined, limit: number, until?: string | null): Page<T> {
     let length = clamped(limit, 1);
     if (until) length = clamped(2 * length, 1);
     const { prefix, start, end } = this.between(previous, until);
-    const next = cursor(start, end, this.flags, Math.min(length + 1, 64));
+    const nextEntry = cursor(start, end, this.flags, Math.min(length + 1, FIRST_BATCH_MAX));
     const items: T[] = [];
-    const met = this.metRows();
+    const seen = this.newSeenSet();
     const keys: Bytes[] = [];
-    // Ends the page before the end of the span.
-    const cut = () => {
+    // Returns the page when entries are left. A page with a fixed end has then outgrown its limit, and is halved.
+    const endEarly = () => {
       if (until) items.length = Math.ceil(items.length / 2);
       const lastKey = keys[items.length - 1] as Bytes;
       return { items, next: toHex(lastKey.slice(prefix.length)) };
@@ -179,23 +191,24 @@ export class Range<T> implements Iterable<T> {
     let bytes = 0;
     let skipped = 0;
     let skippedBytes = 0;
-    for (let entry = next(); entry; entry = next()) {
+    for (let entry = nextEntry(); entry; entry = nextEntry()) {
       const isFull = items.length === length || bytes >= PAGE_BYTES;
-      // A full page has a cursor only if another item follows. Without a filter, this entry proves that. With one, the
-      // loop goes on until an entry passes it.
-      const decode = isFull ? this.sieve : this.decode;
+      // A full page gets a cursor only if another item follows. Without a filter, this entry is such an item: `decode`
+      // is then undefined, and the page ends. With a filter, the loop goes on until an entry passes it.
+      const decode = isFull ? this.lastFilter : this.decode;
       if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) {
+        // Without an item, there is no key for the cursor.
         if (items.length === 0) throw skipsTooMany(prefix);
-        return cut();
+        return endEarly();
       }
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-      const item = met && !isNew(met, row[0]) ? SKIPPED : decode(row[0], row[1]);
+      const item = seen && !isNew(seen, row[0]) ? SKIPPED : decode(row[0], row[1]);
       const size = entry[0].length + row[1].length;
       if (item === SKIPPED) {
         skipped++;
         skippedBytes += size;
       } else if (isFull) {
-        return cut();
+        return endEarly();
       } else {
         items.push(item as T);
         keys.push(entry[0]);
@@ -209,7 +222,8 @@ export class Range<T> implements Iterable<T> {
   private between(previous: string | null | undefined, until: string | null | undefined): Span {
     const { prefix, start, end } = this.span;
     const isDescending = this.flags & DESCENDING;
-    // A cursor is the key of a page's last item, so the border lies just behind that key.
+    // A cursor is the key of a page's last item. The border between two pages lies just above that key. In descending
+    // order it lies just below, which is the key itself, because `start` is inclusive and `end` is not.
     const border = (position: string | null | undefined) => {
       if (!position) return undefined;
       const key = storedKey(prefix, position);
@@ -225,16 +239,16 @@ export class Range<T> implements Iterable<T> {
   }
 
   /**
-   * Returns a set for the rows that a loop has met, if it could meet one twice. A loop over an index may change a row's
-   * field, and so move the row ahead of itself.
+   * Returns an empty set for the keys of the rows seen so far, if a row could come twice. That happens in an index: the
+   * caller's loop may change a row, and so move its entry further ahead. With the bound `eq`, it would leave the range.
    */
-  private metRows(): Set<Bytes> | undefined {
+  private newSeenSet(): Set<Bytes> | undefined {
     return this.rowOf && this.span.keyEnd === undefined ? new Set() : undefined;
   }
 
-  private itemOf(entry: Entry, met: Set<Bytes> | undefined): T | typeof SKIPPED {
+  private itemOf(entry: Entry, seen: Set<Bytes> | undefined): T | typeof SKIPPED {
     const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-    return met && !isNew(met, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
+    return seen && !isNew(seen, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
   }
 
   /** Returns a `decode` that also applies `convert` to each item that is not skipped. */
@@ -256,9 +270,9 @@ function storedKey(prefix: Bytes, position: string): Bytes {
 }
 
 /** Adds a key, and returns false if the set has it already. */
-function isNew(met: Set<Bytes>, key: Bytes): boolean {
-  const sizeBefore = met.size;
-  return met.add(key).size > sizeBefore;
+function isNew(seen: Set<Bytes>, key: Bytes): boolean {
+  const sizeBefore = seen.size;
+  return seen.add(key).size > sizeBefore;
 }
 
 function skipsTooMany(prefix: Bytes): RangeError {

@@ -1,5 +1,7 @@
 // The versions of a table's rows, and the upgrades between them (docs/internals/module-abi.md, "Row versions").
 //
+// An *upgrade* is the author's function from an old row to a new one. It runs whenever an old row is read.
+//
 // A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with
 // `v`, so each row says by itself which upgrades it still needs.
 
@@ -15,9 +17,11 @@ type Conversion = (row: never) => unknown;
 interface Upgrade {
   /** The version of the rows after this upgrade. */
   readonly version: number;
+  /** The type of the rows before it. */
   readonly oldType: AnyType;
   readonly oldValues: Values<unknown>;
   readonly forward: Conversion;
+  /** The inverse of `forward`, for a rollback. */
   readonly back: Conversion | undefined;
 }
 
@@ -45,7 +49,7 @@ export class RowVersions<V> implements Values<V> {
   /** The version in which rows are written. */
   newest = 1;
   readonly upgrades: Upgrade[] = [];
-  /** Converts the JSON of the newest version, without the `v2 ` before it. */
+  /** Decodes and encodes the JSON of the newest version, without a prefix such as `v2 `. */
   readonly json: Values<V>;
   readonly #table: string;
   /** The message for an upgrade that uses more than its row. */
@@ -122,18 +126,22 @@ export class RowVersions<V> implements Values<V> {
     for (const [at, upgrade] of [...this.upgrades.entries()].reverse()) {
       // The row has not had this upgrade yet.
       if (upgrade.version > version) continue;
+      // All later upgrades are undone, so the row now has the version that this one produces.
       if (upgrade.version <= target) return withVersion(upgrade.version, json);
       json = this.#convert(json, this.#valuesAfter(at), upgrade.back as Conversion, upgrade.oldValues);
     }
     return withVersion(this.oldest, json);
   }
 
-  /** Returns the type that the upgrade with this index produces: the old type of the next one, or the table's type. */
+  /** Returns the codec for the rows that this upgrade produces. They are the old rows of the next upgrade, if any. */
   #valuesAfter(upgrade: number): Values<unknown> {
     return this.upgrades[upgrade + 1]?.oldValues ?? this.json;
   }
 
-  /** An exception becomes a refusal, so that the check of the data can name the row. */
+  /**
+   * Runs the author's conversion on a row. An exception becomes a refusal instead of a trap, so that the check before a
+   * deployment can name the row.
+   */
   #convert(json: Bytes, from: Values<unknown>, conversion: Conversion, to: Values<unknown>): Bytes {
     const row = from.decode(json) as never;
     try {

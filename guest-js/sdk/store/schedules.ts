@@ -43,7 +43,10 @@ export function startSchedules(): void {
   registry.schedules.forEach(setNext);
 }
 
-/** The key contains the time. So a deployment neither doubles the next run nor replaces an overdue one. */
+/**
+ * Sets the timer for the next run. Its key contains the time, so a deployment neither doubles the next run nor replaces
+ * an overdue one.
+ */
 function setNext({ name, expression, cron }: Schedule): void {
   const minute = nextMinute(cron, Math.floor(host.time() / MINUTE_MICROS));
   setTimer(`${PREFIX}${name} ${minute}`, minute * MINUTE_MICROS, host.toUtf8(expression));

@@ -12,8 +12,8 @@ import { Item } from "./item.ts";
 import { put } from "./store.ts";
 
 /**
- * The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. A partition skips those that,
- * as keys, belong to other partitions.
+ * The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. In a service with partitions,
+ * each partition gives out only the numbers that it owns as partition keys.
  */
 export class Sequence<N extends number | bigint> {
   readonly type: KeyType<N>;
@@ -35,6 +35,7 @@ export class Sequence<N extends number | bigint> {
 
   next(_cx: Context): N {
     let next = this.values.load(this.key) ?? this.zero;
+    // The place says which partition this cluster is. Without one, it owns all numbers.
     const place = partitioning.isUsed ? relyOnPlace() : undefined;
     let json: Bytes | undefined;
     do {

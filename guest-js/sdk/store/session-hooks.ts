@@ -1,5 +1,9 @@
 // Tells the collections about sessions, also about those from before a deployment (docs/internals/module-abi.md,
 // "Existing sessions").
+//
+// Collections of jobs keep an entry for each session of a worker. `begin` and `end` follow the sessions while the
+// module is active. After a deployment, the host compares its sessions with those in the data, in the order of their
+// ids. It calls `adopt` for each session that exists, and `forget` for each that only the data has.
 
 import { toUuid } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -23,18 +27,18 @@ export function byName(capabilities: CapabilityList): Capabilities {
   return Object.setPrototypeOf(Object.fromEntries(capabilities), null);
 }
 
-/** Returns true if a collection has added the session. */
+/** Tells all collections about a new session. Returns true if one of them has added it. */
 export function begin(cx: Context, session: Bytes, capabilities: CapabilityList): boolean {
   return (
     registry.collections.filter((collection) => collection.begin?.(cx, session, capabilities)).length > 0
   );
 }
 
+/** Tells all collections that a session has ended. If one cannot remove all its entries now, a timer continues. */
 export function end(cx: Context, session: Bytes, isClosedByClient: boolean): void {
   const unfinished = registry.collections.filter(
     (collection) => collection.end?.(cx, session, isClosedByClient) === false,
   );
-  // An operation has limits, so another one removes the rest.
   if (unfinished.length > 0) endLater(session, isClosedByClient);
 }
 
@@ -42,7 +46,7 @@ function endLater(session: Bytes, isClosedByClient: boolean): void {
   setTimer(END_TIMER + session, host.time(), isClosedByClient ? CLOSED_BY_CLIENT : "");
 }
 
-/** Returns false if the timer is of another kind. */
+/** Handles the timer of `endLater`. Returns false if the timer is of another kind. */
 export function continueEnd(cx: Context, { key, payload }: FiredTimer): boolean {
   if (!key.startsWith(END_TIMER)) return false;
   end(cx, key.slice(END_TIMER.length), payload === CLOSED_BY_CLIENT);
@@ -50,8 +54,9 @@ export function continueEnd(cx: Context, { key, payload }: FiredTimer): boolean 
 }
 
 /**
- * Adds an existing session to the collections that lack it, and closes it if `check` refuses it. An earlier
- * version has already made the changes of `check`. Returns the next session in the data.
+ * Adds an existing session to the collections that lack it, and closes it if `check` refuses it. `check` is the
+ * author's `sessionCreated`. Its writes are dropped, because an earlier version ran that hook when the session began.
+ * Returns the next session in the data.
  */
 export function adopt(
   cx: Context,
@@ -71,18 +76,19 @@ export function adopt(
   return sessionAfter(session);
 }
 
-/** Removes a session whose end another version got. Returns the next session in the data. */
+/** Removes a session that ended while a different version was active. Returns the next session in the data. */
 export function forget(cx: Context, session: Bytes): Bytes {
-  // Nobody could report to this collection meanwhile, so the attempts of the session's jobs do not count.
+  // Treat it as closed by its client (`true`), so that its jobs lose no attempt. The worker had no way to report.
   const refusal = refusalOf(() => atomically(() => end(cx, session, true)));
-  // The host repeats a timer that fails, but not this call.
+  // The host does not repeat this call after a failure. It does repeat a timer, so leave the work to one.
   if (refusal) endLater(session, true);
   return sessionAfter(session);
 }
 
-/** Returns the id of the next session that a collection has, or no bytes. */
+/** Returns the smallest session id (16 bytes) after `last` in any collection, or "" if there is none. */
 export function sessionAfter(last: Bytes): Bytes {
   const ids = registry.collections.flatMap(({ sessionsPrefix: prefix }) => {
+    // Reads the first key of the collection's sessions that comes after all keys of `last`.
     const entry = prefix && cursor(past(prefix + last), past(prefix), KEYS_ONLY, 1)();
     return entry ? [entry[0].slice(prefix.length, prefix.length + 16)] : [];
   });

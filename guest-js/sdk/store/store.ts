@@ -1,11 +1,14 @@
 // Writes and effects, with their limits. Everything that a module changes passes through here.
+//
+// An *effect* is a change outside the store: a request to a client, a timer, or the closing of a session. Its first
+// byte is its kind (docs/internals/module-abi.md, "Effects").
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 
 export const KEY_BYTES_MAX = 1024;
 export const VALUE_BYTES_MAX = 1 << 20;
-/** Most keys that one scan or range deletion visits. */
+/** Maximum number of keys that one scan or range deletion visits. */
 export const SCAN_KEYS_MAX = 10_000;
 
 /** The numbers of writes and effects. Only a difference within one operation means something. */
@@ -14,6 +17,7 @@ export let effectCount = 0;
 
 const { put: hostPut } = host;
 
+/** What `withJournal` needs to undo a change. */
 interface Journal {
   /** The old value of each written key. */
   old: [Bytes, Bytes | undefined][];
@@ -21,6 +25,7 @@ interface Journal {
   effects: Bytes[];
 }
 
+/** Set only within `atomically` and `withoutChanges`. */
 let journal: Journal | undefined;
 
 export function checkKey(key: Bytes): Bytes {
@@ -38,7 +43,7 @@ export function valueTooLarge(what: string, value: Bytes, limit: number): Refusa
   );
 }
 
-/** The caller has checked the lengths. */
+/** Writes a value. The caller must have checked the lengths of the key and the value. */
 export function put(key: Bytes, value: Bytes): void {
   writeCount++;
   journal?.old.push([key, host.get(key)]);
@@ -51,10 +56,12 @@ export function remove(key: Bytes): void {
   host.delete(key);
 }
 
+/** Deletes up to `limit` keys in `[start, end)`, and returns their number. */
 export function removeRange(start: Bytes, end: Bytes, limit: number): number {
   if (start >= end) return 0;
   writeCount++;
   if (!journal) return host.deleteRange(start, end, limit);
+  // The journal needs each old value, so delete the keys one by one. The flag 2 scans only keys.
   let removed = 0;
   while (removed < limit) {
     const entries = host.scan(start, end, 2, limit - removed);
@@ -71,11 +78,12 @@ export function emit(effect: Bytes): void {
   else host.emit(effect);
 }
 
-/** `due` is in microseconds. */
+/** Emits the effect 2, which sets a timer. `due` is in microseconds since 1970. */
 export function setTimer(key: Bytes, due: number | bigint, payload: Bytes = ""): void {
   emit(`\x02${host.toLittleEndian(due, 8)}${host.toLittleEndian(key.length, 4)}${key}${payload}`);
 }
 
+/** Emits the effect 3, which cancels a timer. */
 export function cancelTimer(key: Bytes): void {
   emit(`\x03${key}`);
 }
@@ -85,15 +93,16 @@ export function cancelTimer(key: Bytes): void {
  * collection must not leave half a change behind. Each write costs an additional read.
  */
 export function atomically(change: () => void): void {
-  record(change, true);
+  withJournal(change, true);
 }
 
 /** Runs `change` only to see whether it throws. */
 export function withoutChanges(change: () => void): void {
-  record(change, false);
+  withJournal(change, false);
 }
 
-function record(change: () => void, keepsSuccess: boolean): void {
+/** Runs `change` with a journal. Undoes it unless it succeeds and `keepsSuccess` is set. Calls may nest. */
+function withJournal(change: () => void, keepsSuccess: boolean): void {
   const outer = journal;
   const own: Journal = { old: [], effects: [] };
   let isKept = false;
@@ -102,6 +111,7 @@ function record(change: () => void, keepsSuccess: boolean): void {
     change();
     isKept = keepsSuccess;
   } finally {
+    // The writes that undo the change must not be recorded.
     journal = undefined;
     if (!isKept) {
       for (const [key, value] of own.old.reverse()) {
@@ -112,6 +122,7 @@ function record(change: () => void, keepsSuccess: boolean): void {
     journal = outer;
   }
   if (!isKept) return;
+  // An outer call may still undo the change, so its journal takes over. `emit` adds the effects to that journal too.
   if (outer) for (const entry of own.old) outer.old.push(entry);
   own.effects.forEach(emit);
 }
@@ -121,7 +132,7 @@ export function after(key: Bytes): Bytes {
   return key.length === KEY_BYTES_MAX ? past(key) : `${key}\0`;
 }
 
-/** Returns the smallest key after all keys with this prefix. */
+/** Returns the smallest key after all keys with this prefix, or "" if there is none. */
 export function past(prefix: Bytes): Bytes {
   let last = prefix.length - 1;
   while (last >= 0 && prefix.charCodeAt(last) === 0xff) last--;

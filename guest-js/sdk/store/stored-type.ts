@@ -23,11 +23,12 @@ export type StoredType =
 /** The function that returns the schema of a named type. It also serves as the identity of that type. */
 type Source = (definitions: Definitions) => JsonSchema;
 
-// Parts that are nested deeper, and named types beyond this count, are described as `any`.
+/** A part that is nested deeper than this is described as `any`. */
 const DEPTH_MAX = 30;
+/** After this many named types have been inlined, the others are described as `any`. */
 const NAMED_MAX = 5000;
 
-/** Inlines each named type instead of referring to it. A type inside itself becomes any JSON. */
+/** Inlines each named type instead of referring to it. A recursive use becomes `{}`, the schema of any JSON. */
 class Inlining extends Definitions {
   /** The named types around the current one. */
   private readonly outer: Source[] = [];
@@ -45,7 +46,10 @@ class Inlining extends Definitions {
   }
 }
 
-/** Returns the `Source` of a named type, which the type reveals only by passing it to `refer`. */
+/**
+ * Returns the `Source` of a named type. The type does not expose it, but its `schema` passes it to `refer`. So this
+ * calls `schema` with a fake `Definitions`, whose `refer` hands the function back.
+ */
 function sourceOf(named: AnyType): unknown {
   const recorder = { refer: (_name: string, source: Source) => ({ source }) };
   return named.schema(recorder as never).source;

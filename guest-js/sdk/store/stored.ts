@@ -18,7 +18,7 @@ import { keyFields, storedType } from "./stored-type.ts";
 export interface Stored {
   name: string;
   kind: "map" | "set" | "item" | "sequence" | "jobs" | "outbox" | "index" | "timers";
-  /** The bytes between the name and the key of a row, if the collection also has other entries. */
+  /** The bytes between the name and the key of a row, if the collection also has other entries, as jobs do. */
   rows?: number[];
   key: KeyType<unknown>;
   value?: AnyType;
@@ -29,17 +29,21 @@ export interface Stored {
 /** In the response of `rewriteValues`, this length marks a value that the module cannot read. */
 const UNREADABLE = "\xff\xff\xff\xff";
 
-/** A collection that a migration declares belongs to another version, and is not listed. */
+/** Lists a collection for `describeTypes`. Ignores one that a migration declares, which belongs to another version. */
 export function declareStored(stored: Stored): void {
   if (phase.current === "loading") registry.stored.push(stored);
 }
 
+/** Notes that a table's rows have versions. A table is listed with the kind "map". */
 export function declareVersions(table: string, versions: RowVersions<unknown>): void {
   const stored = registry.stored.findLast(({ name, kind }) => name === table && kind === "map");
   if (stored && phase.current === "loading") stored.versions = versions;
 }
 
-/** `upgradesFrom` is the oldest state version that differs from the current one only by upgrades. */
+/**
+ * Returns the JSON that describes all collections. `upgradesFrom` is the oldest state version that differs from the
+ * current one only by upgrades of rows. `dropped` is the option of `defineModule`.
+ */
 export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
   const collections = registry.stored.map(({ name, kind, rows = [], value, versions }) => ({
     name,
@@ -54,6 +58,8 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     language: "typescript",
     collections,
     dropped,
+    // These two tell the host that the list includes all timers, and that the module itself refuses a migration which
+    // would skip another one.
     "lists-timers": true,
     "refuses-jumps": true,
     "upgrades-from": upgradesFrom,
@@ -62,7 +68,8 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
 }
 
 /**
- * Decodes each value, and encodes it again. Without the upgrades, each row keeps its version.
+ * Decodes each value, and encodes it again. With `runsUpgrades`, an old row of a table comes back in the newest
+ * version. Otherwise it keeps its version.
  *
  * `position` is that of the collection in `describeTypes`. In the input and in the response, each value follows its
  * length in four bytes.
@@ -92,7 +99,10 @@ export function rewriteValues(position: number, input: Bytes, options: { runsUpg
   return response.join("");
 }
 
-/** Returns the types of a key, a zero byte, and the key as a message shows it. Returns no bytes if it is unreadable. */
+/**
+ * Describes a key for an error message of the host: its types, such as `(string, u32)`, a zero byte, and its value as
+ * text. Returns no bytes if the key cannot be decoded.
+ */
 export function showKey(position: number, key: Bytes): Bytes {
   const { name, key: type } = registry.stored[position] as Stored;
   const keys = keysOf(name, type);

@@ -1,9 +1,12 @@
 // Converts the rows of a table and fills its staged indexes, while commands run (docs/internals/module-abi.md,
 // "Background work").
 //
+// A *staged* index is declared before it is used, so that it can be filled without a pause. An entry of an index is
+// *stale* if no row matches it. A staged unique index stores a *note* for each value that several rows share.
+//
 // Each activation restarts this work, and a timer does it in steps. It goes through these stages, in order:
 //
-// 1. For each index to fill: remove its stale entries, and then its stale notes on duplicates.
+// 1. For each index to fill: remove its stale entries, and then the notes that no longer hold (duplicates.ts).
 // 2. Count the rows, so that operators can see the progress.
 // 3. Upgrade each row, and add its entries to those indexes.
 //
@@ -34,7 +37,10 @@ import type { TableRepair } from "./table-repair.ts";
 const PAUSE_MICROS = 1000;
 /** Counting a row costs this many bytes of the budget. */
 const COUNTED_ROW_BYTES = 8;
+/** Maximum number of keys in one scan. */
+const BATCH_KEYS = 256;
 
+/** A pass over all keys with one prefix. */
 interface Stage {
   readonly prefix: Bytes;
   /** True if the stage only counts the keys. */
@@ -54,12 +60,14 @@ interface Position {
 interface Step {
   readonly budget: Budget;
   position: Position;
+  /** Counts down from `rowsPerStep`. */
   rowsLeft: number;
 }
 
 export class TableBackground<K, V> {
   /** The payload of this timer is a `Position`. */
   readonly timerKey: Bytes;
+  /** A further limit on each step, which tests set with `Table.rowsPerStep`. */
   rowsPerStep = Number.POSITIVE_INFINITY;
   readonly #keys: Keys<K>;
   readonly #versions: RowVersions<V>;
@@ -85,11 +93,12 @@ export class TableBackground<K, V> {
     if (isConverting(record) && oldest < this.#versions.oldest) throw stillConverting(name);
   }
 
-  /** Records what is left to do after an activation. Returns false if there is nothing. */
+  /** Records the work after an activation, and sets the timer for its first step. Returns false if there is none. */
   begin(previous: PreviousIndexes): boolean {
     const { name } = this.#keys;
     const { newest } = this.#versions;
     const oldest = this.#oldestStoredVersion();
+    // An index that the previous module has kept up to date is complete already.
     const unfilled = this.#table.indexes.filter((index) => index.isStaged && !previous.kept(name, index));
     const record = { oldest, newest, filling: unfilled.map((index) => index.name), done: 0, total: 0 };
     writeRecord(name, record);
@@ -103,6 +112,7 @@ export class TableBackground<K, V> {
     const { oldest, newest } = this.#versions;
     if (newest === 1 || lastKey(prefix) === undefined) return newest;
     const recorded = readRecord(name)?.oldest ?? 1;
+    // Clamp the recorded version to those that this table reads.
     return Math.min(Math.max(recorded, oldest), newest);
   }
 
@@ -110,7 +120,7 @@ export class TableBackground<K, V> {
   step(payload: Bytes): boolean {
     const { name } = this.#keys;
     const record = readRecord(name);
-    // Another version may have set the timer.
+    // The timer may be left over from another version of the module, whose work is no longer needed.
     if (!record || !hasWork(record)) return false;
     const budget = new Budget(BACKGROUND_BYTES);
     const step: Step = { budget, position: decodePosition(payload), rowsLeft: this.rowsPerStep };
@@ -127,6 +137,7 @@ export class TableBackground<K, V> {
     return true;
   }
 
+  /** Returns the stages in the order of this file's header. They update the progress in `record`. */
   #stages(record: TableRecord, budget: Budget): Stage[] {
     const filling = this.#table.indexes.filter(
       ({ name, isStaged }) => isStaged && record.filling.includes(name),
@@ -140,16 +151,19 @@ export class TableBackground<K, V> {
       { prefix: NOTES + index.prefix, visit: updateNote },
     ]);
     const { prefix } = this.#keys;
-    const updateRow = (key: Bytes, value: Bytes) => {
+    const countAndUpdate = (key: Bytes, value: Bytes) => {
       record.done++;
       this.#updateRow(key, value, record, filling);
     };
     const counting: Stage = { prefix, counts: true, visit: () => record.total++ };
-    const updating: Stage = { prefix, visit: updateRow };
+    const updating: Stage = { prefix, visit: countAndUpdate };
     return [...cleanups, counting, updating];
   }
 
-  /** An exception keeps the work at this row, and the cluster repeats the step until someone corrects the cause. */
+  /**
+   * Upgrades a row, and adds its entries to the indexes in `filling`. An exception keeps the work at this row, and the
+   * cluster repeats the step until someone corrects the cause.
+   */
   #updateRow(key: Bytes, value: Bytes, record: TableRecord, filling: StoredIndex<unknown, K, V>[]): void {
     const isOld = isConverting(record) && versionOf(value) !== record.newest;
     if (!isOld && filling.length === 0) return;
@@ -196,8 +210,9 @@ function runStage(stage: Stage, step: Step): boolean {
     position.end = after(last);
   }
   while (position.next < position.end) {
-    const batch = host.scan(position.next, position.end, stage.counts ? KEYS_ONLY : 0, 256);
+    const batch = host.scan(position.next, position.end, stage.counts ? KEYS_ONLY : 0, BATCH_KEYS);
     if (batch.length === 0) break;
+    // Keys and values alternate.
     for (let at = 0; at < batch.length; at += 2) {
       if (budget.isSpent || step.rowsLeft === 0) return false;
       const key = batch[at] as Bytes;

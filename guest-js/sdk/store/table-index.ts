@@ -14,15 +14,17 @@ import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 
 const { callPure, toKeyAs } = host;
 
-/** An index as its table sees it. */
+/** An index as its table sees it. `F` is the field, `K` the key of a row, and `V` the row. */
 export class StoredIndex<F, K, V> {
   readonly name: string;
   readonly prefix: Bytes;
   readonly isUnique: boolean;
   /** A staged index is filled in the background, and cannot be read yet (table-background.ts). */
   readonly isStaged: boolean;
+  /** Encodes a field, as the start of an entry. */
   readonly fields: Keys<F>;
   private readonly shape: Shape;
+  /** The author's function. A row for which it returns nothing has no entry. */
   private readonly field: (row: V) => F | null | undefined;
   /** The message for a function that uses more than its row. */
   private readonly impurity: string;
@@ -55,7 +57,7 @@ export class StoredIndex<F, K, V> {
     return start + rowKey.slice(this.rowKeys.prefix.length);
   }
 
-  /** Returns the stored key of the row of an entry, unless the field has another type. */
+  /** Returns the stored key of the row to which an entry points, or `undefined` if its field cannot be decoded. */
   rowKeyOf(entry: Bytes): Bytes | undefined {
     const reader = { bytes: entry, at: this.prefix.length };
     return this.fields.codec.decode(reader) === BAD
@@ -63,13 +65,17 @@ export class StoredIndex<F, K, V> {
       : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
-  /** Returns the key of the note on duplicates (duplicates.ts), if this is a staged unique index. */
+  /**
+   * A staged unique index does not refuse a duplicate. It stores a *note* that several rows have this field
+   * (duplicates.ts). Returns the key of that note, or `undefined` for other indexes and for a field that is too long.
+   */
   noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
     return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
   }
 
   /** Returns an entry without the key of its row. */
   private fieldOf(entry: Bytes, rowKey: Bytes): Bytes {
+    // The entry ends with the row's key, but lacks the prefix of that key.
     return entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length);
   }
 
@@ -123,7 +129,7 @@ export class Index<F, K, V> {
     const span = spanOf(this.stored.fields, bounds);
     const rowOf = (entry: Bytes): Entry => {
       const key = this.rowKeyOf(entry, span);
-      return [key, host.get(key) ?? this.stale()];
+      return [key, host.get(key) ?? this.throwStaleEntry()];
     };
     return new Range(span, KEYS_ONLY, decode, rowOf);
   }
@@ -131,10 +137,11 @@ export class Index<F, K, V> {
   private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
     // With the bound `eq`, the length of the field is known, so it need not be decoded.
     if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
-    return this.stored.rowKeyOf(entry) ?? this.stale();
+    return this.stored.rowKeyOf(entry) ?? this.throwStaleEntry();
   }
 
-  private stale(): never {
+  /** Throws for an entry that matches no row. */
+  private throwStaleEntry(): never {
     throw malformedState(this.stored.name, "an entry has no row");
   }
 }

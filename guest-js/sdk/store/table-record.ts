@@ -1,5 +1,6 @@
-// The stored record of a table's background work (table-background.ts). Only a table whose rows have versions, or whose
-// staged indexes are being filled, has one. It tells the next deployment whether that work is finished.
+// The stored record of a table's background work (table-background.ts): converting old rows to the newest version, and
+// filling *staged* indexes, which cannot be read yet. Only a table whose rows have versions, or whose staged indexes
+// are being filled, has a record. It tells the next deployment whether that work is finished.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -37,6 +38,7 @@ export function deleteRecord(table: string): void {
   if (host.has(RECORDS + table)) remove(RECORDS + table);
 }
 
+/** Returns true if rows of an older version may still exist. */
 export function isConverting(record: TableRecord): boolean {
   return record.oldest < record.newest;
 }

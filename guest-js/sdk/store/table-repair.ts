@@ -1,10 +1,14 @@
-// Makes the indexes of a table match its rows, when the module replaces another version. That version may have lacked
-// an index, or computed its field differently.
+// Makes the indexes of a table match its rows, when the module replaces another version. An index has an *entry* for
+// each row, with a *field* that a function of the module computes from the row. The replaced version may have lacked an
+// index, or computed its field differently. An index was *kept* if that version updated it at each write.
 //
 // A *repair* first removes the *stale* entries, which match no row, and then adds the missing ones. It usually runs in
-// the preparation, while commands wait. A large table whose indexes look right is repaired afterwards, by a timer.
+// the *preparation*, the step of a deployment during which commands wait (activation.ts). A large table whose indexes
+// look right is repaired afterwards, by a timer.
 //
-// All this concerns the *readable* indexes. The others are staged, and left to table-background.ts.
+// All this concerns the *readable* indexes, which queries may use. The others are *staged*, and table-background.ts
+// fills them while commands run. A staged unique index cannot refuse rows with the same field, so it stores a *note*
+// about each such duplicate (duplicates.ts).
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal, refusalOf } from "../errors.ts";
@@ -37,7 +41,7 @@ const PAUSE_MICROS = 10_000;
 
 type IndexEntry<K, V> = [index: StoredIndex<unknown, K, V>, entry: Bytes];
 
-/** The `Collection` of a table, so it also receives the checks and timers for the background work. */
+/** Is registered as the `Collection` of its table. So it also checks stored data, and drives `background`. */
 export class TableRepair<K, V> implements Collection {
   readonly name: string;
   readonly indexes: StoredIndex<unknown, K, V>[];
@@ -45,8 +49,8 @@ export class TableRepair<K, V> implements Collection {
   private readonly keys: Keys<K>;
   private readonly values: Values<V>;
   private readonly versions: RowVersions<V>;
-  /** The payload of this timer is the next stored key. */
-  private readonly timerKey: Bytes;
+  /** The timer that repairs a large table. Its payload is the stored key at which to continue. */
+  private readonly repairTimerKey: Bytes;
 
   constructor(
     keys: Keys<K>,
@@ -60,7 +64,7 @@ export class TableRepair<K, V> implements Collection {
     this.values = values;
     this.versions = versions;
     this.background = new TableBackground(keys, versions, this);
-    this.timerKey = `\0repair\0${keys.name}`;
+    this.repairTimerKey = `\0repair\0${keys.name}`;
   }
 
   checkEntry(key: Bytes, value: Bytes): void {
@@ -70,7 +74,7 @@ export class TableRepair<K, V> implements Collection {
       this.values.decode(value);
       return;
     }
-    // The background work removes the entries that do not fit.
+    // A staged index may have entries that cannot be decoded. The background work removes them.
     if (index.isStaged) return;
     const rowKey = index.rowKeyOf(key);
     if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
@@ -85,7 +89,10 @@ export class TableRepair<K, V> implements Collection {
     throw new Refusal(Refusal.MALFORMED_STATE, `the index ${index.name} does not match its table: ${advice}`);
   }
 
-  /** A staged index counts as kept once it is complete, and has no duplicates. */
+  /**
+   * Tells the next version of the module which indexes are kept, and which are still being filled. A complete staged
+   * index with duplicates is in neither list.
+   */
   describeIndexes() {
     const unfinished = readRecord(this.name)?.filling ?? [];
     const filling = this.indexes.filter(({ name, isStaged }) => isStaged && unfinished.includes(name));
@@ -100,6 +107,7 @@ export class TableRepair<K, V> implements Collection {
     return this.background.describe();
   }
 
+  /** In a migration: converts the rows back to the state version `target`, if all later upgrades can be undone. */
   undoUpgrades(target: number): void {
     if (!this.versions.goesBackTo(target)) return;
     const undo: Pass = (from, budget) =>
@@ -113,21 +121,24 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * If the previous version has kept an index up to date, it is wrong only if its function has changed. Only a
-   * comparison of all rows can tell, and commands must not wait for that at each deployment. So for a large table with
-   * matching samples, a timer compares the rows afterwards.
+   * Runs one step of the preparation. `from` is "" in the first step. Returns the key at which to continue, or
+   * `undefined` at the end.
+   *
+   * A kept index is wrong only if its function has changed. Only a pass over all rows can tell, and commands must not
+   * wait for that at each deployment. So a large table with kept indexes and matching samples is skipped here, and
+   * `activate` starts a timer that repairs it afterwards.
    */
   prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
     if (from === "") {
       this.background.checkRowVersions();
-      this.checkStaging(previous);
-      if (this.wasKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
+      this.checkFormerlyStaged(previous);
+      if (this.wereIndexesKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
     }
     return this.run(from, budget);
   }
 
   /** Throws if a formerly staged index is not ready: it has duplicates, or it is large and incomplete. */
-  private checkStaging(previous: PreviousIndexes): void {
+  private checkFormerlyStaged(previous: PreviousIndexes): void {
     for (const index of this.readableIndexes()) {
       const rows = this.duplicateRows(index)[0];
       if (rows) throw cannotFill(index.name, Refusal.NOT_UNIQUE, rows.join(" or "));
@@ -137,7 +148,7 @@ export class TableRepair<K, V> implements Collection {
     }
   }
 
-  /** Returns the first pairs of rows that got the same field while this unique index was staged. */
+  /** Returns the first pairs of rows that got the same field while this unique index was staged, as texts of keys. */
   duplicateRows(index: StoredIndex<unknown, K, V>): string[][] {
     if (!index.isUnique) return [];
     const budget = new Budget(BACKGROUND_BYTES);
@@ -147,26 +158,29 @@ export class TableRepair<K, V> implements Collection {
     return duplicates.map((entries) => entries.map(rowText));
   }
 
+  /** Runs after the preparation. Deletes the notes of readable indexes, and starts the work that remains. */
   activate(previous: PreviousIndexes): void {
     for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
-    // If there is background work, `timer` starts the comparison when that work ends.
+    // If there is background work, `timer` starts the repair when that work ends.
     const hasBackgroundWork = this.background.begin(previous);
-    if (!hasBackgroundWork && this.wasKept(previous) && this.isLarge()) this.compareLater("");
+    if (!hasBackgroundWork && this.wereIndexesKept(previous) && this.isLarge()) this.repairLater("");
   }
 
-  private compareLater(from: Bytes): void {
-    setTimer(this.timerKey, host.time() + PAUSE_MICROS, from);
+  /** Sets the timer that continues the repair at the stored key `from`, or starts it for "". */
+  private repairLater(from: Bytes): void {
+    setTimer(this.repairTimerKey, host.time() + PAUSE_MICROS, from);
   }
 
+  /** Runs one step of the repair or of the background work. Returns false for any other timer. */
   timer(_cx: Context, { key, payload }: FiredTimer): boolean {
-    if (key !== this.timerKey && key !== this.background.timerKey) return false;
+    if (key !== this.repairTimerKey && key !== this.background.timerKey) return false;
     const refusal = refusalOf(() => {
-      if (key === this.timerKey) {
+      if (key === this.repairTimerKey) {
         const next = this.run(payload, new Budget(BACKGROUND_BYTES));
-        if (next !== undefined) this.compareLater(next);
+        if (next !== undefined) this.repairLater(next);
       } else {
         const hasFinished = this.background.step(payload);
-        if (hasFinished && this.isLarge()) this.compareLater("");
+        if (hasFinished && this.isLarge()) this.repairLater("");
       }
     });
     if (!refusal) return true;
@@ -178,10 +192,11 @@ export class TableRepair<K, V> implements Collection {
   run(from: Bytes, budget: Budget): Bytes | undefined {
     const indexes = this.readableIndexes();
     if (indexes.length === 0) return undefined;
-    // `from` is in one of the indexes, or in the rows, which come last. At the start, it is in neither.
-    const first = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
-    // Stale entries go first, because they would make a field look taken.
-    for (const index of indexes.slice(Math.max(first, 0))) {
+    // Skip the indexes that earlier steps have finished. If `from` is in the rows, that is all of them. At the start,
+    // `from` has none of the prefixes, and the position is -1.
+    const position = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
+    // Stale entries go first, because in a unique index they would make a field look taken.
+    for (const index of indexes.slice(Math.max(position, 0))) {
       const next = visit(index.prefix, from, budget, (entry, value) =>
         this.removeIfStale(index, entry, value, budget),
       );
@@ -196,6 +211,7 @@ export class TableRepair<K, V> implements Collection {
   }
 
   removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
+    // Entries of an index have no value. So an entry with one belongs to a collection with the same name.
     if (value !== "") {
       const message = `the index ${index.name} has the name of another collection: rename the index`;
       throw new Refusal(Refusal.MALFORMED_STATE, message);
@@ -203,7 +219,10 @@ export class TableRepair<K, V> implements Collection {
     if (this.isStale(index, entry, budget)) remove(entry);
   }
 
-  /** Adds an entry for the row with this key, unless the index has it already. */
+  /**
+   * Adds the entry of the row with this key if it is missing, and updates the note on duplicates, if the index has
+   * notes. Throws if the entry is too long, or if a unique index refuses it.
+   */
   fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
     const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
     if (refusal) throw cannotFill(index.name, refusal.code, keyText(this.keys, key));
@@ -217,7 +236,7 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /** Returns true if the previous version has kept all readable indexes up to date. */
-  private wasKept(previous: PreviousIndexes): boolean {
+  private wereIndexesKept(previous: PreviousIndexes): boolean {
     return this.readableIndexes().every((index) => previous.kept(this.name, index));
   }
 
@@ -225,13 +244,15 @@ export class TableRepair<K, V> implements Collection {
   private isLarge(): boolean {
     if (this.readableIndexes().length === 0) return false;
     const budget = new Budget(SMALL_TABLE_BYTES);
+    // `visit` charges each row to the budget.
     visit(this.keys.prefix, "", budget, () => {});
     return budget.isSpent;
   }
 
-  /** Returns true if the first and last entries of the table and of its indexes match. */
+  /** Returns true if samples from both ends of the rows, and of each readable index, show no wrong index. */
   private samplesMatch(): boolean {
     for (const prefix of this.prefixes()) {
+      // Without flags, a cursor ascends.
       for (const flags of [0, DESCENDING]) {
         const next = cursor(prefix, past(prefix), flags);
         const budget = new Budget(SAMPLE_BYTES);
@@ -246,15 +267,20 @@ export class TableRepair<K, V> implements Collection {
     return true;
   }
 
+  /** Returns the prefixes of the readable indexes, and then that of the rows. */
   private prefixes(): Bytes[] {
     return [...this.readableIndexes().map((index) => index.prefix), this.keys.prefix];
   }
 
+  /** Returns the index that a stored key belongs to, or `undefined` for the key of a row. */
   private indexOf(key: Bytes) {
     return this.indexes.find((index) => key.startsWith(index.prefix));
   }
 
-  /** Returns the index that lacks an entry for this stored row, or in which this entry is stale. */
+  /**
+   * Checks one stored key against the readable indexes. For an entry, returns its index if the entry is stale. For a
+   * row, returns the first index that lacks its entry.
+   */
   private wrongIndex(key: Bytes, value: Bytes, budget: Budget) {
     const index = this.indexOf(key);
     if (index) {
@@ -274,12 +300,15 @@ export class TableRepair<K, V> implements Collection {
    */
   private entriesOf(key: Bytes, value: Bytes): IndexEntry<K, V>[] {
     if (refusalOf(() => this.keys.decode(key))) return [];
-    const row = this.decoded(value);
+    const row = this.tryDecode(value);
     if (row === undefined) return [];
     return this.entriesOfRow(key, row).filter(([index]) => !index.isStaged);
   }
 
-  /** Returns the entries of a row in all indexes. An index's function may change the row, so all run, as in a write. */
+  /**
+   * Returns the entries of a row in all indexes, even the staged ones. The function of an index may change the row, as
+   * `sort` does. So only running all of them, in order, gives the same entries as a write.
+   */
   entriesOfRow(key: Bytes, row: V): IndexEntry<K, V>[] {
     const entries: IndexEntry<K, V>[] = [];
     for (const index of this.indexes) {
@@ -296,14 +325,15 @@ export class TableRepair<K, V> implements Collection {
     const value = host.get(key);
     if (value === undefined) return true;
     budget.spend(value.length);
-    const row = this.decoded(value);
+    const row = this.tryDecode(value);
     if (row === undefined) return false;
-    // An index's function may change the row, as `sort` does. So the earlier functions run first, as in a write.
+    // The functions of the earlier indexes run first, because they may change the row (see `entriesOfRow`).
     for (const earlier of this.indexes.slice(0, this.indexes.indexOf(index))) earlier.entryOf(key, row);
     return index.entryOf(key, row) !== entry;
   }
 
-  private decoded(value: Bytes): V | undefined {
+  /** Returns `undefined` if the value is not a valid row. */
+  private tryDecode(value: Bytes): V | undefined {
     try {
       return this.values.decode(value);
     } catch (error) {
@@ -313,6 +343,7 @@ export class TableRepair<K, V> implements Collection {
   }
 }
 
+/** `code` says why the index has refused an entry: as a duplicate, or else for its length. */
 function cannotFill(index: string, code: number, row: string): Refusal {
   const cause =
     code === Refusal.NOT_UNIQUE ? "two rows have the same field" : "the field of a row is too long";

@@ -1,5 +1,8 @@
 // A table: a map whose rows can also be found through indexes, and whose row type can change while commands run.
 //
+// An index finds rows by a *field*: any value that a function of the author computes from the row. For each row, the
+// index stores an *entry*: a key that consists of the field and the key of the row.
+//
 // This file has the author's interface, and keeps the indexes in step with each write. The work at a deployment is in
 // table-repair.ts and table-background.ts.
 
@@ -37,7 +40,7 @@ export interface UpgradeOptions<Old, New> {
   back?: (row: New) => NoInfer<Old>;
 }
 
-/** An index may have the name of these methods, because earlier releases allowed that. It then replaces the method. */
+/** An index may be named like one of these methods, as earlier releases allowed. It then replaces the method. */
 const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep"];
 
 export class Table<K, V> extends StoredMap<K, V> {
@@ -49,6 +52,7 @@ export class Table<K, V> extends StoredMap<K, V> {
 
   constructor(name: string, key: KeyType<K>, value: AnyType<V>, ids?: Sequence<number | bigint>) {
     super(name, key, value);
+    // Compare the key codecs and not the types, because `named` and `describe` return a new type with the same codec.
     const hasUuidKeys = key.key === uuid.key;
     this.#ids = ids ?? (hasUuidKeys ? "uuid" : undefined);
     this.#versions = new RowVersions(name, value);
@@ -78,6 +82,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     field: (row: V) => NoInfer<F> | null | undefined,
     { unique = false, staged = false, name = `${this.name}-${kebabCase(property)}` }: IndexOptions = {},
   ): this {
+    // A replaceable method is on the prototype, so only an earlier index can have taken its name.
     const isTaken = REPLACEABLE.includes(property) ? Object.hasOwn(this, property) : property in this;
     if (isTaken) throw new TypeError(`the table ${this.name} has a property ${property} already`);
     const stored = new StoredIndex<F, K, V>(
@@ -117,15 +122,15 @@ export class Table<K, V> extends StoredMap<K, V> {
     return this.#useVersions();
   }
 
-  /** Replaces all upgrades up to `version`, once each cluster has converted its rows. */
+  /** Write this in place of all `upgrade` calls up to `version`, once each cluster has converted its rows. */
   version(version: number): this {
     this.#versions.beginAt(version);
     return this.#useVersions();
   }
 
   /**
-   * Switches to rows with versions. The functions for plain JSON could mistake an old row for a new one. They are
-   * replaced inside `storedValues`, because the indexes share that object.
+   * Replaces `get` and the functions of `storedValues` by those that know row versions. The plain ones could mistake
+   * an old row for a new one. `storedValues` is changed in place, because the indexes share that object.
    */
   #useVersions(): this {
     const { load, encode, decode } = this.#versions;
@@ -147,8 +152,8 @@ export class Table<K, V> extends StoredMap<K, V> {
   override readonly set = (_cx: Context, key: K, value: V): void => {
     const stored = this.storedKeys.encode(key);
     const bytes = this.storedValues.encode(value);
-    // Storing may change a value, such as the order of its keys. A later write finds the old index entries from the
-    // stored row, so the new entries must come from that form too.
+    // A value may read back differently, for example with its properties in another order. A later write computes the
+    // entries to remove from the row as it reads back, so the entries to add must be computed from that form too.
     const row = this.storedIndexes.length > 0 ? this.storedValues.decode(bytes) : undefined;
     this.updateIndexes(0, stored, this.storedValues.load(stored), row);
     put(stored, bytes);
@@ -177,7 +182,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     }
     const key = ids.next(cx) as K;
     if (!this.has(cx, key)) return key;
-    // `set` has used this number, and perhaps many more. Continue after the largest key.
+    // The module has stored a row under this number itself, and perhaps under many more. Skip them all.
     ids.continueAfter(cx, this.keys(cx).descending().first() as number | bigint);
     return ids.next(cx) as K;
   }
@@ -196,12 +201,13 @@ export class Table<K, V> extends StoredMap<K, V> {
     return keys.length;
   }
 
+  /** Repairs the indexes after a migration has converted or renamed the rows. */
   protected override passesAfterConversion(): Pass[] {
     return [(from, budget) => this.repair.run(from, budget)];
   }
 
   /**
-   * Updates the indexes from the position `at` on. `oldRow` is undefined for a new row, and `row` for a deleted one.
+   * Updates `storedIndexes` from number `at` on. `oldRow` is undefined for a new row, and `row` for a deleted one.
    *
    * Each level of the recursion checks its index on the way down, and writes on the way up. So all checks come before
    * the first write, which matters because the module may catch an exception and go on.
@@ -210,17 +216,21 @@ export class Table<K, V> extends StoredMap<K, V> {
     const indexes = this.storedIndexes;
     if (at === indexes.length) return;
     const index = indexes[at] as StoredIndex<unknown, K, V>;
-    const old = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
-    const entry = row === undefined ? undefined : index.entryOf(key, row);
-    if (entry !== undefined && (index.isUnique || entry.length > KEY_BYTES_MAX))
-      index.checkUnique(checkKey(entry), key);
+    const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
+    const newEntry = row === undefined ? undefined : index.entryOf(key, row);
+    if (newEntry !== undefined) {
+      // `checkKey` throws. Testing the length here saves a call for all other entries.
+      if (newEntry.length > KEY_BYTES_MAX) checkKey(newEntry);
+      if (index.isUnique) index.checkUnique(newEntry, key);
+    }
     if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
-    if (entry === old) return;
-    if (old !== undefined && old.length <= KEY_BYTES_MAX) remove(old);
-    if (entry !== undefined) put(entry, "");
+    if (newEntry === oldEntry) return;
+    // An entry that is too long for a key was never stored.
+    if (oldEntry !== undefined && oldEntry.length <= KEY_BYTES_MAX) remove(oldEntry);
+    if (newEntry !== undefined) put(newEntry, "");
     if (!index.isStaged) return;
-    // A staged unique index accepts duplicates, but keeps notes on them.
-    for (const changed of [old, entry]) {
+    // A staged unique index accepts duplicates, but stores a note for each field that has some (duplicates.ts).
+    for (const changed of [oldEntry, newEntry]) {
       const note = changed === undefined ? undefined : index.noteKeyOf(changed, key);
       if (note !== undefined) updateNote(note);
     }

@@ -15,13 +15,16 @@ export interface TimeZone {
   dated: number[];
 }
 
-/** A time with one offset. `end` is the next change of the clocks. */
+/** A span of time with one offset. `end` is the next change of the clocks. */
 interface Period {
   offset: number;
   end: number;
 }
 
-/** The change happens on the `week`th `weekday` of the month, `minute` minutes after that day begins in UTC. */
+/**
+ * A change of the clocks on a day such as the second Sunday of March (see `nthWeekday`). `minute` counts from the start
+ * of that day in UTC.
+ */
 type YearlyChange = [month: number, week: number, weekday: number, minute: number, offsetBefore: number];
 
 export function findZone(name: string): TimeZone | undefined {
@@ -57,12 +60,16 @@ export function periodOf({ offset, yearly, dated }: TimeZone, minute: number): P
 
 /** Returns true if the local time at `minute` occurs for the second time, because the clocks were put back. */
 export function repeatsATime(zone: TimeZone, minute: number): boolean {
+  // If the clocks went back by an hour within the last day, the first hour after that change is the repeated one.
   const dayBefore = periodOf(zone, minute - DAY_MINUTES);
   const putBackBy = dayBefore.offset - periodOf(zone, minute).offset;
   return putBackBy > 0 && minute < dayBefore.end + putBackBy;
 }
 
-/** Returns the start of a day such as the second Sunday of March. The week 5 means the last such day of the month. */
+/**
+ * Returns the start of a day such as the second Sunday of March. `month` counts from 1, and `weekday` 0 is Sunday.
+ * The week 5 means the last such day of the month.
+ */
 function nthWeekday(year: number, month: number, week: number, weekday: number): number {
   const dateOf = (day: number) => new Date(Date.UTC(year, month - 1, day));
   const firstSuchDay = 1 + ((weekday - dateOf(1).getUTCDay() + 7) % 7);

@@ -16,18 +16,22 @@ import { fireSchedule } from "./schedules.ts";
 import { cancelTimer, setTimer } from "./store.ts";
 import { declareStored } from "./stored.ts";
 
+/** Converts milliseconds to microseconds. `what` names the value in an error. */
 function micros(millis: number, what: string): number | bigint {
   const converted = toMicros(millis);
   if (converted === BAD) throw wrongType(what);
   return converted;
 }
 
-/** The name and an encoded key have at most 255 bytes together. Otherwise the operation traps. */
+/**
+ * One kind of timers, with a timer for each key. The name and an encoded key have at most 255 bytes together.
+ * Otherwise the operation traps.
+ */
 export class Timers<K> {
   readonly name: string;
   private readonly keyType: KeyType<K>;
   private readonly keys: Keys<K>;
-  /** The keys under the earlier names. */
+  /** The encodings of keys under the earlier names of these timers. */
   private readonly aliases: Keys<K>[] = [];
   private readonly handler: (cx: Context, key: never) => Ignored;
 

@@ -3,8 +3,9 @@
 // Unlike with jobs.ts, the author writes no commands for the worker. The library sends each attempt as a request, takes
 // the worker's reports with the reserved command `quorate.jobs.NAME`, and calls `onDone` or `onFailed`.
 //
-// If one of those two throws or traps, the report fails. The worker then repeats it with `later`. The library only
-// stores that outcome, and the job pauses until a timer calls the function again. So no result is lost.
+// If `onDone` or `onFailed` throws or traps, the whole report fails. The worker then sends the report again, with the
+// flag `later`. This time the library only stores the outcome, and pauses the job. When a timer ends the pause, the
+// author's function gets another try. So no result is lost.
 
 import { toUuid } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -40,9 +41,15 @@ export interface TypedJobsOptions<J, R> extends JobLimits {
   onDone?: (cx: Context, job: Job<J>, result: NoInfer<R>) => Ignored;
   /** Runs when the last attempt has failed, or the worker gives up. After an exception, it runs again later. */
   onFailed?: FailureHandler<J>;
+  /** Must be absent: with a capability, `jobs` declares the other kind of jobs. */
   capability?: undefined;
 }
 
+/**
+ * The argument of the command `quorate.jobs.NAME`.
+ *
+ * A worker with the capability `CONFIRMS` gets each job as an *offer*, which it must confirm before it begins.
+ */
 const Report = t.object({
   job: t.u64(),
   /** "begun" confirms an offer, "ready" asks for jobs after a missed offer, and "running" renews the lease. */
@@ -57,14 +64,18 @@ export interface JobsInterface {
   readonly name: string;
   /** The name of the request with an attempt, and of the command with a report. */
   readonly tag: string;
+  /** The only client that may work on these jobs. */
   readonly worker: string | undefined;
   readonly payload: AnyType;
   readonly returns: AnyType | undefined;
+  /** The command that takes the reports of workers. */
   readonly report: ModuleFunction;
 }
 
+/** `J` is the payload of a job, and `R` its result. */
 class TypedScheduler<J, R> extends JobScheduler<J> {
   private readonly options: TypedJobsOptions<J, R>;
+  // The types of the request with an attempt: for a worker that begins at once, and for one that must confirm.
   private readonly request: AnyType;
   private readonly offer: AnyType;
   private readonly results: Values<R>;
@@ -79,7 +90,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
   }
 
-  /** Returns the idempotency key of a job. A job that was submitted before its collection became typed gets one here. */
+  /** Returns the idempotency key of a job, which is equal in all attempts. Creates it if the job has none yet. */
   ensureKey(id: bigint): string {
     const stored = this.records.prefix + KEY + idKey(id);
     let key = host.get(stored);
@@ -141,12 +152,13 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     if (worker !== undefined && client !== undefined && client !== worker) {
       throw new Refusal(Refusal.FORBIDDEN, `only the client ${worker} may work on ${this.name}`);
     }
-    const own = list.filter(([name]) => name === WORK_ON || name === SLOTS);
+    const relevant = list.filter(([name]) => name === WORK_ON || name === SLOTS);
     const confirms = list.some(([name]) => name === CONFIRMS);
-    return super.begin(cx, session, own, confirms);
+    return super.begin(cx, session, relevant, confirms);
   }
 
   override checkEntry(key: Bytes, value: Bytes): void {
+    // Typed jobs have two more kinds of entries: a stored result, and an idempotency key, which is plain bytes.
     const kind = key.charAt(this.records.prefix.length);
     if (kind === RESULT) this.results.decode(value);
     else if (kind !== KEY) super.checkEntry(key, value);
@@ -159,7 +171,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     sendRequest([worker.session], encodeJson(type, request, "the job"));
   }
 
-  /** A job also pauses while its stored result waits for `onDone`. */
+  /** If the job has paused with a stored result, this passes that result to `onDone`, and no worker runs it again. */
   protected override endPause(cx: Context, job: Job<J>): void {
     const result = host.get(this.resultKey(job.id));
     if (result === undefined) super.endPause(cx, job);

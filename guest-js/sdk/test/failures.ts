@@ -23,9 +23,14 @@ export class SimulationError extends Error {
   override readonly name = "SimulationError";
 }
 
+/**
+ * Converts the simulator's answer to an exception, or returns `undefined` for a success. `isOfUser` is true if a user
+ * or a visitor sent the step.
+ */
 export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Error | undefined {
   const { error, trap, refused, problem, "not-activated": inactive } = answer;
   if (error) return namedRefusal(module, error.code, error.payload) ?? new Refusal(error.code, error.payload);
+  // A module without any function for users lacks the exports for them. Report that like any other refusal of a user.
   if (isOfUser && (trap?.name === "no-such-export" || refused === "forbidden")) {
     return new Refusal(Refusal.FORBIDDEN, "the function is not open to this sender");
   }
@@ -35,10 +40,11 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
   return message === undefined ? undefined : new SimulationError(message);
 }
 
+/** Rebuilds an error of `defineError` with its class, so that a test can pass that class to `assert.rejects`. */
 function namedRefusal(module: Module, code: number, payload: string): Refusal | undefined {
   const Defined = module.errors.findLast(({ definition }) => definition.code === code);
   if (!Defined) return undefined;
-  // The error of a hook has only its message.
+  // The payload is JSON with the name and the fields. From a hook such as `sessionCreated`, it is only the message.
   if (!payload.startsWith(`{"error":"${Defined.definition.name}",`)) {
     const refusal = Object.assign(new Refusal(code, payload), { name: Defined.definition.name });
     return Object.setPrototypeOf(refusal, Defined.prototype);

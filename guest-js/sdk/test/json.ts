@@ -17,7 +17,7 @@ export function parse(text: string): unknown {
   );
 }
 
-/** Keeps -0, and writes a large number so that nobody takes it for a bigint. */
+/** Writes a bigint as an integer, and keeps -0. A large `number` gets an exponent, to tell it from a bigint. */
 export function stringify(json: unknown): string {
   const marked = JSON.stringify(json, (_, value) => {
     if (typeof value === "bigint") return `${MARK}${value}`;

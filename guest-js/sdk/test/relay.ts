@@ -1,5 +1,6 @@
 // One round of a relay in a test: it carries a batch of messages from a sender to a receiver, and the receipt back
-// (docs/internals/module-abi.md, "Messages").
+// (docs/internals/module-abi.md, "Messages"). A *relay* moves messages between clusters. A *receipt* says
+// how far the receiver has got, and a *pair* is the sender's record of its messages to one partition.
 //
 // A round sends nothing itself. It is a generator that yields each request, and gets the result or the error back.
 // So `Services` can interleave rounds, and lose, repeat or delay any request.
@@ -11,11 +12,12 @@ import type { Simulation } from "../test.ts";
 import { Trap } from "./failures.ts";
 import { parse, stringify } from "./json.ts";
 
-/** The most messages that one request handles. */
+/** The maximum number of messages that one request handles. */
 const LIMIT = 100;
 
 /** A partition of a service. */
 export interface Cluster {
+  /** The name of the service, the number of the partition, and their count. */
   readonly place: Place;
   readonly simulation: Pick<Simulation<never, never>, "send" | "advance">;
 }
@@ -60,8 +62,10 @@ export async function send({ to, step, name, args }: Request): Promise<unknown> 
 
 /** Runs a round for the messages from `sender` to one partition. `clusters` are those of all services. */
 export function* round(sender: Cluster, { service, partition }: Peer, clusters: readonly Cluster[]): Round {
+  // `self` is the sender's own service.
   const name = service === "self" ? sender.place.service : service;
   const receivers = clusters.filter(({ place }) => place.service === name);
+  // Partitions count from 1. The number 0 has no receiver: it holds the messages that have no partition yet.
   const receiver = receivers[partition - 1];
 
   const answer = yield query(sender, "batch", { service, partition, limit: LIMIT });
@@ -75,7 +79,7 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
     if (!(outcome instanceof Error))
       outcome = yield* acknowledge(sender, { ...report, ...(outcome as object) });
   } else if (receivers.length > 0) {
-    // The messages have no partition yet, because the sender does not know how many there are.
+    // Tell the sender how many partitions the service has, so that it can assign each message to one.
     outcome = yield command(sender, "route", { service, count: receivers.length, limit: LIMIT });
   } else {
     outcome = new Error(`the test has no service ${name}`);
@@ -97,7 +101,7 @@ function* deliver(sender: Cluster, receiver: Cluster, { pair, messages }: Batch)
   return yield command(receiver, "deliver", { ...delivery, messages: messages.slice(0, 1) });
 }
 
-/** Hands a receipt to the sender. If a handler of refusals traps, tries again with only the first message. */
+/** Hands a receipt to the sender. If the author's `onRefused` traps, tries again with only the first message. */
 function* acknowledge(sender: Cluster, acknowledgement: object): Round<unknown> {
   const outcome = yield command(sender, "acknowledge", acknowledgement);
   if (!(outcome instanceof Trap)) return outcome;

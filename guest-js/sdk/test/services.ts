@@ -1,7 +1,8 @@
 // Several services and their partitions in one test.
 //
 // Each partition is a simulated cluster. A message between two of them waits in its sender until a relay carries it
-// (relay.ts). Here the test plays the relays, with or without faults.
+// (relay.ts). Here the test plays the relays, with or without faults. A *pair* is the queue from one partition to
+// another, and a *round* carries one batch of it.
 
 import { Calls } from "../calls.ts";
 import { Refusal } from "../errors.ts";
@@ -16,7 +17,14 @@ import { type Cluster, command, query, type Request, type Round, round, send } f
 /** `deliver` fails after this many passes, because handlers could send new messages forever. */
 const PASSES_MAX = 10_000;
 const RELAYS = 2;
-/** Each of these faults hits one request in `FAULT_ODDS`. */
+/**
+ * Each of these faults hits one request in `FAULT_ODDS`:
+ *
+ * - `lost`: the request never arrives.
+ * - `unanswered`: it arrives, but its result does not.
+ * - `delayed`: it arrives later, after the relay has abandoned its round.
+ * - `repeated`: it arrives now, and once more later.
+ */
 const FAULTS = ["lost", "unanswered", "delayed", "repeated"] as const;
 const FAULT_ODDS = 16;
 /** While late requests exist, one step in this many sends one of them. */
@@ -29,10 +37,12 @@ export interface ServiceOptions extends Omit<SimulationOptions, "seed"> {
 
 /** Returns the partition of a key, from 1 to `count`. */
 export function partitionOf(key: string | number | bigint, count: number): number {
-  return (hashOf(Buffer.from(`${key}`).toString("latin1")) % count) + 1;
+  // `hashOf` takes a string with one character for each byte.
+  const utf8 = Buffer.from(`${key}`).toString("latin1");
+  return (hashOf(utf8) % count) + 1;
 }
 
-/** A service of `Services`. Its `call` and `query` go to the partition of their key. */
+/** A service of `Services`. Its `call` and `query` go to the partition that their partition key selects. */
 export class Service<C extends Commands, Q extends Queries> {
   readonly call: Simulation<C, Q>["call"];
   readonly query: Simulation<C, Q>["query"];
@@ -84,7 +94,9 @@ interface Relay {
 export class Services {
   private readonly clusters: Cluster[] = [];
   private readonly seed: number;
+  /** The number of random numbers drawn so far. */
   private draws = 0;
+  /** `undefined` for a relay that is between two rounds. */
   private readonly relays: (Relay | undefined)[] = [];
   /** Requests that arrive later. Nobody waits for their results. */
   private readonly late: Request[] = [];
@@ -108,6 +120,7 @@ export class Services {
     const partitions = [];
     for (let partition = 1; partition <= count; partition++) {
       const place = { service: name, partition, count };
+      // A partition learns its *place*, such as `bank 2 of 4`, from the start of the argument of `init`.
       const argument = count > 1 ? placedArgument(place, options.argument) : (options.argument ?? "");
       const simulation = await simulate(module, { ...options, argument, seed: this.random(2 ** 32) });
       const cluster = { place, simulation };
@@ -123,7 +136,10 @@ export class Services {
     for (const { simulation } of this.clusters) await simulation.advance(milliseconds);
   }
 
-  /** Lets two relays send this many requests. Some are lost, repeated or delayed. A batch needs three. */
+  /**
+   * Lets two relays send this many requests, of which some are lost, repeated or delayed. A round needs three: it reads
+   * a batch, delivers it, and acknowledges it.
+   */
   async run(requests: number): Promise<void> {
     for (let left = requests; left > 0; left--) {
       if (this.late.length > 0 && this.random(LATE_ODDS) === 0) {
@@ -138,6 +154,7 @@ export class Services {
   /** Lets a relay send its next request. A relay that gets no result abandons its round. */
   private async stepRelay(at: number): Promise<void> {
     const relay = this.relays[at] ?? (await this.beginRound());
+    // The round ends here, unless the last line continues it.
     this.relays[at] = undefined;
     if (!relay) return;
     // Most draws are beyond the end of the list, and mean no fault.
@@ -169,6 +186,7 @@ export class Services {
     return busy.reduce((sum, { pair }) => sum + pair.waiting, 0);
   }
 
+  /** Asks all partitions for the pairs in which messages wait. */
   private async busyPairs(): Promise<BusyPair[]> {
     const busy: BusyPair[] = [];
     for (const sender of this.clusters) {
@@ -192,12 +210,16 @@ export class Services {
     return { round: started, request: started.next().value as Request };
   }
 
+  /** Returns a number from 0 to `below - 1`, which depends only on the seed and on the number of earlier draws. */
   private random(below: number): number {
     return hashOf(`${this.seed} ${this.draws++}`) % below;
   }
 }
 
-/** Repeats the place that the installation has stored. A module without keys or messages refuses that. */
+/**
+ * Checks that the module supports partitions, by telling the cluster again which partition it is. A module without
+ * partition keys or messages refuses that command.
+ */
 async function checkPlaced(cluster: Cluster): Promise<void> {
   const placed = await send(command(cluster, "place", cluster.place));
   if (placed instanceof Error) {

@@ -5,10 +5,11 @@ import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
 import { Kind } from "./shape.ts";
 import { keyType } from "./type.ts";
 
+/** What an error says that it expected. */
 export const A_TIME = "a time such as 2020-01-02T03:04:05Z, or microseconds since 1970";
 
 const DAY_MILLIS = 86_400_000;
-/** A key counts the days from the year 1, as chrono does. */
+/** A key counts the days from the year 1, as the Rust crate chrono does. */
 const DAYS_BEFORE_1970 = 719_163;
 const DATE = /^\d{4}-\d\d-\d\d$/;
 /** The date, hour, minute, second, fraction of a second, and the rest, which should be the offset. */

@@ -13,8 +13,10 @@ import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./t
 type Convert = (value: unknown) => unknown;
 
 /**
- * Returns `write` for a value that is not a field of an object. JSON shows `undefined` by leaving a field out. Such a
- * value cannot be left out, so if its type also has `null`, a stored `undefined` would read back as `null`.
+ * Returns `write` for a value that is not a field of an object, such as an item of an array.
+ *
+ * If a type has both `null` and `undefined`, JSON shows `undefined` by leaving the field out. Only a field can be left
+ * out. Elsewhere, `undefined` would read back as `null`, so it must not be stored.
  */
 export function writeWhole({ write, hasNull, hasUndefined }: AnyType): Convert {
   if (!(hasNull && hasUndefined)) return write;
@@ -77,6 +79,7 @@ export function tuple<D extends AnyType[]>(items: D): TupleType<D> {
   }) as TupleType<D>;
 }
 
+/** The key of a tuple is the keys of its items, one after the other. */
 function tupleKey(keys: KeyCodec<unknown>[]): KeyCodec<unknown[]> {
   const encoder = (lengthMin: number, expected: string) => (values: unknown) => {
     if (!Array.isArray(values) || values.length < lengthMin || values.length > keys.length) {
@@ -112,7 +115,7 @@ function sortedKeys(value: object): string[] {
   return isInModule ? keys.map(host.toUtf8).sort().map(host.fromUtf8) : keys;
 }
 
-/** The result has no prototype, so that `__proto__` and `constructor` are keys like any other. */
+/** Converts each value of an object. The result has no prototype, so `__proto__` is a key like any other. */
 function eachValue(value: unknown, keysOf: (value: object) => string[], convert: Convert) {
   if (!isPlainObject(value)) return mismatch("a plain object", value);
   const result: Record<string, unknown> = Object.create(null);
@@ -133,7 +136,10 @@ export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
   });
 }
 
-/** `describe` gets a stand-in for the type that it returns. The stand-in forwards to that type once it exists. */
+/**
+ * Builds a type that contains itself. `describe` gets a stand-in for the type that it returns. The stand-in forwards to
+ * that type once it exists.
+ */
 export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
   let whole: Type<T> | undefined;
   const schema = (definitions: Definitions) => (whole as Type<T>).schema(definitions);

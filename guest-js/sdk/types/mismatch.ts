@@ -1,16 +1,18 @@
-// The reason why a value does not have a type. A check returns `BAD` and leaves the reason here: unions
-// try several types, and an exception for each would be slow.
+// Records why a value does not fit a type. A failed check returns `BAD`, and leaves its reason in this file. It does
+// not throw, because a union tries several types, and an exception for each would be slow.
 
 import { inspect } from "../inspect.ts";
 
 export const BAD: unique symbol = Symbol("bad");
 export type Bad = typeof BAD;
 
+/** The `expected` of a mismatch for a field that the type does not know. */
 export const NO_SUCH_FIELD = "no such field";
 
 const SHOWN_CHARS_MAX = 60;
 
 export interface Mismatch {
+  /** Completes the sentence "expected ...", such as "a string". */
   expected: string;
   value: unknown;
   /** The fields and indexes that lead to the value, such as `lines.0.price`. */
@@ -21,6 +23,7 @@ export interface Mismatch {
 
 let last: Mismatch = { expected: "", value: undefined, path: "", isTag: false };
 
+/** Records a mismatch, and returns `BAD`. */
 export function mismatch(expected: string, value: unknown, isTag = false): Bad {
   last = { expected, value, path: "", isTag };
   return BAD;
@@ -36,6 +39,7 @@ export function lastMismatch(): Mismatch {
   return last;
 }
 
+/** Makes an earlier mismatch the last one again. */
 export function restore(earlier: Mismatch): Bad {
   last = earlier;
   return BAD;
@@ -45,6 +49,7 @@ export function restore(earlier: Mismatch): Bad {
 export function reason(): string {
   const { expected, value, path } = last;
   if (expected === NO_SUCH_FIELD) return `unknown field \`${path}\``;
+  // A path that is empty, or ends with the index of an array, names no field.
   const isField = !/(^|\.)\d*$/.test(path);
   if (value === undefined && isField) return `missing field \`${path}\``;
   const shown = inspect(typeof value === "string" ? value.slice(0, SHOWN_CHARS_MAX) : value, 0);

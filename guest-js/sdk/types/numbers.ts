@@ -1,4 +1,5 @@
-// Integers, floating-point numbers and times. None of them rounds an integer.
+// The types for integers, floating-point numbers and times. Each refuses an integer that it would have to round.
+// type.ts explains `read`, `write` and `BAD`.
 
 import { host, isInModule } from "../runtime.ts";
 import { A_TIME, parseTime } from "./calendar.ts";
@@ -15,6 +16,7 @@ export interface Limits {
   max?: number;
 }
 
+/** Returns the codec for an integer as a key of the store. `write` checks a value, and `read` converts it back. */
 function integerKey<T>(
   bits: number,
   isSigned: boolean,
@@ -100,14 +102,16 @@ export function bigInteger(isSigned: boolean): KeyType<bigint> {
 export function floatJson(value: number): unknown {
   const size = Math.abs(value);
   const hasExponent = size >= 1e16 || (size < 1e-5 && size !== 0);
+  // JavaScript already writes a number such as 1.5 as serde_json does.
   if (!isInModule || (!hasExponent && value % 1 !== 0)) return value;
   const text = hasExponent ? value.toExponential() : `${Object.is(value, -0) ? "-0" : value}.0`;
   return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text);
 }
 
 /**
- * Returns true if an integer in JSON means the number `value`. It is then equal, or it is what `JSON.stringify` writes
- * for a large number: the shortest digits that identify it, padded with zeros.
+ * Returns true if a large integer in JSON is a spelling of the number `value`. There are two such spellings. For 2^60,
+ * the exact one is 1152921504606846976. `JSON.stringify` writes 1152921504606847000: the fewest digits that identify
+ * the number, padded with zeros.
  */
 function standsFor(integer: bigint, value: number): boolean {
   if (!Number.isFinite(value)) return false;
@@ -142,6 +146,7 @@ const EXACT_MICROS_MAX = 2 ** 43 * 1000;
 
 /** Converts microseconds to milliseconds. Refuses a time that would not convert back to the same microseconds. */
 function fromMicros(json: unknown): number | Bad {
+  // Adding 0 turns -0 into 0.
   if (typeof json === "number" && json >= 0 && json < EXACT_MICROS_MAX && isSafeInteger(json))
     return json / 1000 + 0;
   if (typeof json === "bigint" || isSafeInteger(json)) {
@@ -152,7 +157,7 @@ function fromMicros(json: unknown): number | Bad {
   return mismatch("microseconds since 1970 that need no rounding", json);
 }
 
-/** Reads microseconds. A payload, unlike a stored value, may also have a string of RFC 3339. */
+/** Reads microseconds. A payload may also have a string of RFC 3339, but a stored value (`fit.isLoading`) may not. */
 function readTime(json: unknown): number | Bad {
   if (fit.isLoading || typeof json === "number" || typeof json === "bigint") return fromMicros(json);
   const micros = typeof json === "string" ? parseTime(json) : mismatch(A_TIME, json);
@@ -169,6 +174,7 @@ export const timestamp = keyType<number>({
       return mismatch("a time in 1970 or later (t.date() has earlier days)", millis);
     }
     const micros = toMicros(millis);
+    // A time that was rounded to microseconds counts as inexact, so that a union prefers a variant that keeps it.
     return micros === BAD || fromMicros(micros) === millis ? micros : inexact(micros);
   },
   schema: () => integerSchema(64, false),

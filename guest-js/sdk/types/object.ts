@@ -18,12 +18,13 @@ export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = F
 >;
 
 /** The conversion of one field, whose name may differ between the module and JSON. */
-interface Step {
+interface FieldConversion {
   from: string;
   to: string;
   convert: (value: unknown) => unknown;
 }
 
+/** A field that JSON may still have under an alias. */
 interface Rename {
   old: string;
   name: string;
@@ -40,9 +41,13 @@ export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** These classes keep their content outside of fields. A type with only optional fields would accept them, and lose it. */
+/**
+ * The content of these classes is not in fields, so they do not count as objects. Otherwise a type with only optional
+ * fields would accept a `Map`, and lose all its entries.
+ */
 const WITHOUT_FIELDS = [Uint8Array, Map, Set, Date, Promise, RegExp];
 
+/** Returns true for an object whose content is in its fields. */
 export function hasFields(value: unknown): value is Record<string, unknown> {
   return (
     isObject(value) &&
@@ -50,21 +55,24 @@ export function hasFields(value: unknown): value is Record<string, unknown> {
   );
 }
 
-/** Returns a function that converts the fields of an object in order. `fit` decides what happens to unknown fields. */
-function converter(steps: Step[]): (value: unknown) => never {
+/** Returns a function that converts the fields of an object in order. `fit` (fit.ts) decides about unknown fields. */
+function converter(steps: FieldConversion[]): (value: unknown) => never {
   // A missing field with a name such as `constructor` must not get the value of the prototype.
   const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
   const known = new Set(steps.map((step) => step.from));
   return (value) => {
     if (!hasFields(value)) return mismatch("an object", value) as never;
     const result: Record<string, unknown> = {};
-    // The interpreter needs several times as long for `for ... of`.
+    // In QuickJS, `for ... of` would take several times as long.
     for (let at = 0; at < fields.length; at++) {
       const { from, to, convert, isInherited } = fields[at] as (typeof fields)[number];
       const converted = convert(isInherited && !Object.hasOwn(value, from) ? undefined : value[from]);
       if (converted === BAD) return inside(from) as never;
+      // An absent field gets no property, unless that property must hide one of the prototype.
       if (converted !== undefined || isInherited) result[to] = converted;
     }
+    // Unknown fields are dropped silently, except in two cases. A union that compares its variants counts each dropped
+    // field against this variant. And `refusesUnknown` makes such a field an error.
     if (fit.isComparing || fit.refusesUnknown) {
       for (const name in value) {
         if (known.has(name) || value[name] === undefined) continue;
@@ -79,7 +87,7 @@ function converter(steps: Step[]): (value: unknown) => never {
   };
 }
 
-/** Returns a function that gives fields their present names before it calls `read`. */
+/** Returns a function that gives fields their current names before it calls `read`. */
 function renaming(renames: Rename[], read: (json: unknown) => never): typeof read {
   if (renames.length === 0) return read;
   return (json) => {
@@ -102,6 +110,7 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
     if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
     return { name, json: jsonName(name), type };
   });
+  // In an object literal, `__proto__: type` sets the prototype instead of a field.
   if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
     throw new TypeError("a field cannot have the name __proto__");
   }
@@ -127,6 +136,7 @@ function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {
     return [json, type.aliases.length > 0 ? { ...schema, "x-aliases": type.aliases } : schema];
   });
   const isRequired = ({ type }: Field) => {
+    // Clients send this object to the module, and may leave out fields that are optional or have a default.
     if (definitions.isSent) return type.presence === "required";
     // The module writes `undefined` as `null`. It leaves a field out only if the type must tell the two apart.
     return !(type.hasNull && type.hasUndefined);
@@ -138,6 +148,7 @@ function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {
   };
 }
 
+/** Describes the object for the runtime's fast conversions (shape.ts). `OTHER` turns those off. */
 function shapeOf(fields: Field[]): Shape {
   // The runtime creates no property for an absent field. For `constructor`, the module would then see the prototype's.
   if (fields.some(({ name, type }) => type.hasUndefined && name in Object.prototype)) return OTHER;

@@ -1,4 +1,5 @@
-// Strings, booleans, null, UUIDs and bytes.
+// The types for strings, booleans, null, UUIDs and bytes. type.ts explains `read`, `write` and `BAD`. Each of these
+// types can also be a key of the store, whose encoding sorts like the values.
 
 import { fromArray, fromBase64, fromUuid, toArray, toBase64, toText, toUuid } from "../bytes.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -40,6 +41,7 @@ function stringKey<T extends string>(check: (value: unknown) => T | Bad): KeyCod
       const bytes = readEscaped(reader);
       return bytes === undefined ? BAD : check(toText(bytes));
     },
+    // A prefix lacks the two bytes that end a string.
     encodePrefix: (start) => toStringKey(checked(checkString(start))).slice(0, -2),
   };
 }
@@ -52,6 +54,7 @@ export const string = keyType({
   key: stringKey(checkString),
 });
 
+/** The type of `t.enum` and `t.literal`. A single string is a *tag*, which tells the variants of a union apart. */
 export function oneOfStrings<S extends string>(values: readonly S[]): KeyType<S> {
   const shown = values.map((value) => JSON.stringify(value)).join(", ");
   const isTag = values.length === 1;
@@ -86,6 +89,7 @@ export const boolean = keyType<boolean>({
 
 const checkNull = (value: unknown) => (value === null ? null : mismatch("null", value));
 
+/** The type of `t.null()`. As a key, it has no bytes. */
 export const nothing = keyType<null>({
   read: checkNull,
   write: checkNull,

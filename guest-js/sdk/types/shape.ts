@@ -1,5 +1,7 @@
-// The descriptions of types for the runtime, which converts the usual values ten times as fast as `read` and
-// `write` do. It gives up on all others, so it must never decide anything differently.
+// A *shape* describes a type to the runtime's C code, as an array with a kind and its parts.
+//
+// With it, the runtime converts the usual values ten times as fast as the type's `read` and `write` do. It gives up on
+// all other values. Where it does not give up, its result must be the same as theirs.
 
 export type Shape = QuorateShape;
 
@@ -43,7 +45,12 @@ export function objectShape(fields: { name: string; json: string; shape: Shape }
   return [Kind.object, names, ...fields.map(({ shape }) => shape)];
 }
 
-/** The runtime may give up on the right variant. It must not take another one then. */
+/**
+ * Returns the shape of a union, or `OTHER` if a value could fit two variants.
+ *
+ * The runtime tries the variants in order. It may give up on the right variant, only because the value is unusual. If
+ * the value also fitted a later variant, the runtime would then take the wrong one.
+ */
 export function unionShape(variants: Shape[]): Shape {
   const areDistinct = variants.every((one, at) =>
     variants.every((other, to) => at === to || excludes(one, other)),
@@ -56,15 +63,19 @@ function excludes(one: Shape, other: Shape): boolean {
   const [kind, ...parts] = one;
   if (kind === Kind.enum && other[0] === Kind.enum) return !parts.some((text) => other.includes(text));
   if (kind !== Kind.object || other[0] !== Kind.object) {
+    // An enum, an object and null exclude each other. Any other kind is assumed to overlap.
     const kinds = [Kind.enum, Kind.object, Kind.null] as number[];
     return kind !== other[0] && kinds.includes(kind) && kinds.includes(other[0]);
   }
-  const known = fieldsOf(other);
+  // Two objects exclude each other if `one` requires a field that `other` lacks, or if they have different tags:
+  // a field that is `"circle"` in one, and `"square"` in the other.
+  const otherFields = fieldsOf(other);
   return [...fieldsOf(one)].some(([name, field]) => {
-    const same = known.get(name);
+    const otherField = otherFields.get(name);
     // A type without a shape may be optional.
     const isRequired = field[0] !== Kind.maybe && field[0] !== Kind.default && field[0] !== Kind.other;
-    return same ? field[0] === Kind.enum && same[0] === Kind.enum && excludes(field, same) : isRequired;
+    if (!otherField) return isRequired;
+    return field[0] === Kind.enum && otherField[0] === Kind.enum && excludes(field, otherField);
   });
 }
 

@@ -1,4 +1,5 @@
-// The functions that describe values.
+// `t`, with which an author describes arguments, results and stored data: `t.object({ name: t.string() })`.
+// A `KeyType` can also be the key of a collection.
 
 import { date } from "./calendar.ts";
 import { array, type Json, json, record, recursive, type TupleType, tuple } from "./containers.ts";

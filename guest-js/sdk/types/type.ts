@@ -1,8 +1,11 @@
-// A description of values. It is their TypeScript type, checks them, converts them from and to JSON, and
-// becomes a part of the module's schema.
+// `Type`, the result of functions such as `t.string()`. It gives values their TypeScript type, checks them, converts
+// them from and to JSON, and becomes a part of the module's schema.
 //
 // `read` converts parsed JSON to a value of the module, and `write` converts back. Both return `BAD` for a value of
 // the wrong type (mismatch.ts). The `shape` lets the runtime do the same for the usual values, much faster (shape.ts).
+//
+// A union picks the variant that changes a value least. So a conversion that fills something in counts that, with
+// `inexact` or in `fit.distance` (fit.ts).
 
 import { type Bytes, host, isInModule } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "./definitions.ts";
@@ -10,7 +13,7 @@ import { fit, inexact } from "./fit.ts";
 import { BAD, type Bad, wrongType } from "./mismatch.ts";
 import { Kind, OTHER, type Shape } from "./shape.ts";
 
-/** Whether JSON may leave out a field. A field with a "default" then still has a value in the module. */
+/** Whether JSON may leave out a field. The module then sees `undefined` for "optional", and a value for "default". */
 export type Presence = "required" | "optional" | "default";
 
 /** The TypeScript type of a description: `type Account = Infer<typeof Account>`. */
@@ -18,7 +21,7 @@ export type Infer<D> = D extends Type<infer T, Presence> ? T : never;
 
 /**
  * Any value. As the bound of a type parameter, it keeps TypeScript from widening a callback's result: `"open"` stays
- * a literal, and `[name, time]` a tuple.
+ * a literal, and `[name, time]` a tuple. The members look redundant, but each one stops the widening of its own kind.
  */
 export type Exact =
   | ""
@@ -39,6 +42,7 @@ export type AnyType<T = unknown> = Type<T, Presence>;
 /** A type that can be the key of a collection, or the field of an index. */
 export type KeyType<T> = Type<T> & { readonly key: KeyCodec<T> };
 
+/** An encoded key, and the offset at which decoding continues. */
 export interface KeyReader {
   readonly bytes: Bytes;
   at: number;
@@ -53,7 +57,7 @@ export interface KeyCodec<T> {
   readonly encodePrefix?: (start: unknown) => Bytes;
 }
 
-/** The arguments for a new `Type`, which documents them. */
+/** The arguments for a new `Type`. The fields of that class have the documentation. */
 interface Parts<T> {
   readonly read: (json: unknown) => T | Bad;
   readonly write: (value: unknown) => unknown;
@@ -74,8 +78,9 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly write: Parts<T>["write"];
   readonly schema: Parts<T>["schema"];
   readonly shape: Shape;
+  /** The encoding as a key of the store, if the type can be one. */
   readonly key: Parts<T>["key"];
-  /** The fields in JSON, if this is an object. */
+  /** The names that the fields have in JSON, if this is an object. */
   readonly fieldNames: Parts<T>["fieldNames"];
   /** The types of the fields, if this is an object. */
   readonly fields: Parts<T>["fields"];
@@ -131,13 +136,13 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     const { read, write } = this;
     const json = write(value);
     if (json === BAD) throw wrongType("the default");
-    // A handler may change the value that it gets, so each one gets its own.
-    const fresh = () => read(reparsed(json));
+    // A handler may change the value that it gets, so each read makes a new copy of the default.
+    const copyOfDefault = () => read(reparsed(json));
     const parts: Parts<T> = {
-      read: (given) => (given === undefined ? inexact(fresh()) : read(given)),
+      read: (given) => (given === undefined ? inexact(copyOfDefault()) : read(given)),
       write: (given) => (given === undefined ? inexact(json) : write(given)),
       schema: (definitions) => ({ ...this.schema(definitions), default: json }),
-      shape: [Kind.default, this.shape, fresh()],
+      shape: [Kind.default, this.shape, copyOfDefault()],
       hasNull: this.hasNull,
       aliases: this.aliases,
     };
@@ -153,22 +158,23 @@ export function keyType<T>(parts: Parts<T> & { key: KeyCodec<T> }): KeyType<T> {
   return new Type(parts) as KeyType<T>;
 }
 
-/** Encodes a value as JSON. If it has the wrong type, the exception calls it `what`. */
+/** Encodes a value as JSON. `what` names the value in the exception for a wrong type. */
 export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
-  const usual = host.toJsonAs(type.shape, value, "");
-  if (usual !== undefined) return usual;
+  // The runtime's fast path, without a prefix. It returns `undefined` if it gives up.
+  const encoded = host.toJsonAs(type.shape, value, "");
+  if (encoded !== undefined) return encoded;
   const json = type.write(value);
   if (json === BAD) throw wrongType(what);
   return host.toJson(json);
 }
 
 /**
- * Returns what `read` would get after the result of `write` was encoded and parsed. In a module, that result can contain
- * raw JSON. In Node.js, it is already plain.
+ * Turns a result of `write` into an argument for `read`, by encoding and parsing it. That is needed only in a module,
+ * where `write` can return pieces of `JSON.rawJSON`. In Node.js, which runs the tests, it returns plain values.
  */
 export function reparsed(json: unknown): unknown {
-  const isKept = !isInModule || json === undefined || typeof json === "string";
-  return isKept ? json : host.fromJson(host.toJson(json));
+  const isPlain = !isInModule || json === undefined || typeof json === "string";
+  return isPlain ? json : host.fromJson(host.toJson(json));
 }
 
 /** Returns the parts of a type that also allows `nothing`, which is `null` or `undefined`. */
@@ -191,6 +197,7 @@ type Conversions<T> = Pick<Parts<T>, "read" | "write" | "shape">;
 /** Keeps the two apart: `null` is `null` in JSON, and `undefined` is an absent field. */
 function withNullAndUndefined<T, N>({ read, write, shape }: AnyType<T>): Conversions<T | N> {
   return {
+    // The outer shape reads an absent field as `undefined`, and the inner one reads `null` as `null`.
     shape: [Kind.default, [Kind.maybe, shape, null], undefined],
     read: (json) => (json === undefined || json === null ? (json as N) : read(json)),
     write: (value) => (value === undefined || value === null ? value : write(value)),
@@ -205,18 +212,20 @@ function withOnly<T, N extends null | undefined>(
   return {
     shape: [Kind.maybe, shape, nothing],
     read(json) {
-      // The `null` is filled in.
+      // An absent field that becomes `null` counts as a change, when a union compares its variants (fit.ts).
       if (json === undefined && nothing === null) fit.distance++;
       return json === undefined || json === null ? nothing : read(json);
     },
     write(value) {
       if (value === nothing) return null;
+      // The other one of `null` and `undefined` is accepted too, but reads back as `nothing`.
       if (value === undefined || value === null) return inexact(null);
       return write(value);
     },
   };
 }
 
+/** Allows `null` in a schema. Adding it to `type` is shorter, but a list of allowed values would still refuse it. */
 function nullableSchema({ description, ...inner }: JsonSchema): JsonSchema {
   const hasOneType = typeof inner.type === "string" && inner.type !== "null";
   const listsValues = "const" in inner || "enum" in inner;

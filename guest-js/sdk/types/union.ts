@@ -1,7 +1,13 @@
 // The type `t.union()`: a value of one of several types, its *variants*.
 //
 // JSON does not name the variant, and several variants may accept a value. So a union tries them, and takes the one
-// that changes the value least, by the distance of fit.ts. A write fails if the value would not read back the same.
+// that changes the value least. A write fails if the value would not read back the same.
+//
+// Each conversion adds up a *distance* in `fit.distance` (fit.ts). It is 0 for an exact fit, a little more for an
+// inexact value, and at least `DROPPED` if the variant drops a field that it does not know.
+//
+// A *tag* is a field with a literal value, such as `kind: "circle"`. A *mismatch* records why a variant has refused a
+// value, and at which field path. The path is empty if the value has the wrong type as a whole.
 
 import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, NO_SUCH_FIELD, restore } from "./mismatch.ts";
@@ -23,7 +29,8 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
 
   /** Returns the closest variant. If there is none, records a mismatch. */
   const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {
-    const { isComparing, distance } = fit;
+    // This union may be inside another one, which is comparing its own variants.
+    const { isComparing: wasComparing, distance: outerDistance } = fit;
     const mismatches = [];
     let best: Choice | undefined;
     fit.isComparing = true;
@@ -36,8 +43,8 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
         if (best?.distance === 0) break;
       }
     } finally {
-      fit.isComparing = isComparing;
-      fit.distance = distance + (best?.distance ?? 0);
+      fit.isComparing = wasComparing;
+      fit.distance = outerDistance + (best?.distance ?? 0);
     }
     if (!best) {
       explain(mismatches, value);
@@ -49,7 +56,8 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
 
   /** Returns true if the variant that drops a field is surely the intended one. Otherwise records a mismatch. */
   const mayDropField = (mismatches: Mismatch[], value: unknown): boolean => {
-    // The field may belong to a variant that has failed only because of a mistake inside it.
+    // Another variant may have failed only at one wrong field that is not a tag. The author probably meant that
+    // variant, so report its mistake instead of storing less.
     const intended = mayOverlap ? mismatches.find(({ path, isTag }) => path !== "" && !isTag) : undefined;
     if (intended) {
       restore(intended);
@@ -65,7 +73,10 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
     return choice ? (choice.converted as Infer<D[number]>) : BAD;
   };
 
-  /** Returns false if another variant would read the JSON differently, as `t.string()` does that of `t.bytes()`. */
+  /**
+   * Returns true if the union reads the written JSON back as the chosen variant does. For example, `t.bytes()` writes
+   * base64, which a variant `t.string()` could read back as a string.
+   */
   const readsBack = ({ variant, converted }: Choice) => {
     const json = reparsed(converted);
     // These reads are only a trial, and must not count.
@@ -102,7 +113,7 @@ function isSame(one: unknown, other: unknown): boolean {
   return names.every((name) => isSame(Reflect.get(one, name), Reflect.get(other, name)));
 }
 
-/** The objects that know all fields come first. They are the likely ones, and win against a record. */
+/** Sorts the variants so that object types which know all fields of `value` come first, and win against a record. */
 function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
   const names = Object.keys(value);
   const fitting = [];
@@ -130,7 +141,12 @@ function explain(mismatches: Mismatch[], value: unknown): Bad {
   return first ? restore({ ...first, expected }) : mismatch(expected, value);
 }
 
-/** Reports the first mismatch, unless it calls a field unknown that another variant knows. */
+/**
+ * Reports the first mismatch. But if it says that a field is unknown, another variant may know that field:
+ *
+ * - If that variant has refused the field's value, its mismatch is reported.
+ * - If it calls a different field unknown, the value mixes the fields of two variants.
+ */
 function explainCandidates(candidates: Mismatch[], value: unknown): Bad {
   const first = candidates[0] as Mismatch;
   if (first.expected !== NO_SUCH_FIELD) return restore(first);
@@ -138,8 +154,8 @@ function explainCandidates(candidates: Mismatch[], value: unknown): Bad {
     ({ path, expected }) => path === first.path && expected !== NO_SUCH_FIELD,
   );
   if (ofKnownField) return restore(ofKnownField);
-  const isDisputed = candidates.some(
+  const mixesVariants = candidates.some(
     ({ path, expected }) => path !== first.path && expected === NO_SUCH_FIELD,
   );
-  return isDisputed ? mismatch("the fields of one variant", value) : restore(first);
+  return mixesVariants ? mismatch("the fields of one variant", value) : restore(first);
 }

@@ -5,7 +5,7 @@
 import { fit } from "./fit.ts";
 import { BAD, reason } from "./mismatch.ts";
 
-/** `isStrict` is the setting `strict` of package.json. Projects from before 0.1.4 lack it. */
+/** `isStrict` is the setting `strict` of package.json. Projects from before 0.1.4 lack it, and are not strict. */
 export const project = { isStrict: false };
 
 /** Converts a value while objects refuse the fields that they do not know. */

@@ -20,6 +20,8 @@ interface Change {
 }
 
 const LOST = "lost";
+/** A depth at which `inspect` shows each of these values in full. */
+const DEPTH = 99;
 
 /** A change that the deployment must accept. */
 function harmless(oldType: AnyType, newType: AnyType, value: unknown, expected = value): Change {
@@ -31,6 +33,7 @@ function risky(oldType: AnyType, newType: AnyType, value: unknown, expected: unk
   return { oldType, newType, value, expected, isHarmless: false };
 }
 
+// The building blocks of the cases. `a` and `b` are the tags of unions.
 const id = t.u8();
 const count = t.uint().optional();
 const Plain = t.object({ id });
@@ -38,8 +41,8 @@ const Remark = t.object({ id, remark: count });
 const a = t.literal("a");
 const b = t.literal("b");
 
-// `n` is a random number. The new type can decode each of these values. Otherwise the check would end before it
-// compares any type.
+// `n` is a random number. In each change, the new type can decode the stored value. A value that it could not decode
+// would stop the deployment at once, and the comparison of the types would never be tested.
 const CHANGES: ((n: number) => Change)[] = [
   // Fields are kept, renamed, removed or added.
   (n) => harmless(Remark, Remark, { id: 1, remark: n }),
@@ -106,6 +109,7 @@ const LAYERS: Layer[] = [
   },
 ];
 
+/** The changes of the key. A risky one gives the stored bytes a different meaning. */
 const KEYS: Change[] = [
   harmless(t.u32(), t.u32(), 7),
   harmless(t.enum("a", "b"), t.string(), "a"),
@@ -127,6 +131,7 @@ function wrapped(change: Change, layer: Layer): Change {
   };
 }
 
+/** Returns the case for a seed. Both modules and the test call this, and get the same case. */
 function draw(seed: number) {
   // The generator splitmix32.
   let state = seed;
@@ -147,7 +152,8 @@ function draw(seed: number) {
     key,
     row,
     isHarmless: key.isHarmless && row.isHarmless,
-    isAsBefore: (entry: unknown) => inspect(entry, 99) === inspect([key.expected, row.expected], 99),
+    // Returns true if the key and value that the new module reads are the expected ones. Compares them as text.
+    isAsBefore: (entry: unknown) => inspect(entry, DEPTH) === inspect([key.expected, row.expected], DEPTH),
   };
 }
 

@@ -1,4 +1,5 @@
-// The cases of one run. tests/cluster/typescript/changes.rs replaces this file in its copy.
+// The range of seeds from which cases.ts draws its cases. To run other seeds, tests/cluster/typescript/changes.rs
+// replaces this file in its copy of the tests.
 
 export const FIRST_SEED = 0;
 export const CASES = 150;

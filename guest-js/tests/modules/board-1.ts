@@ -1,4 +1,5 @@
-// A board with cards, a sequence, an item, timers and jobs.
+// The first version of a board, for lost-data.test.ts. `fill` puts data into each kind of collection, which
+// board-2.ts then renames or drops.
 
 import { command, defineModule, item, jobs, map, sequence, t, timers } from "quorate";
 

@@ -1,5 +1,5 @@
-// The board with new names for everything. With the argument "forgetful", its migration ends early.
-// With "twice", it gives two collections the same name.
+// The next version of board-1.ts, for ../lost-data.test.ts: it has new names for everything.
+// With the argument "forgetful", its migration ends early. With "twice", it renames two collections to `numbers`.
 
 import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
 
@@ -16,6 +16,7 @@ export default defineModule({
     look: command({
       returns: t.json(),
       handler(cx) {
+        // The first version has set this timer, under the name "reminders".
         deadlines.cancel(cx, 11);
         return [numbers.next(cx), slogan.get(cx) ?? null, letters.get(cx, 1n)?.payload.text ?? null];
       },

@@ -1,4 +1,5 @@
-// A map with the old types for each case in ../changes/cases.ts.
+// The old version for ../changes.test.ts. It has one map for each case in ../changes/cases.ts, with the old types of
+// its key and row. `fill` stores one entry in each map, which changes-2.ts then reads with the new types.
 
 import { command, defineModule, type KeyType, map } from "quorate";
 import { cases } from "../changes/cases.ts";

@@ -1,4 +1,5 @@
-// A map with the new types for each case in ../changes/cases.ts.
+// The new version for ../changes.test.ts. It has the maps of changes-1.ts, with the new types of each case in
+// ../changes/cases.ts. `changed` returns the names of the cases whose entry no longer reads as it was stored.
 
 import { defineModule, type KeyType, map, query, t } from "quorate";
 import { cases } from "../changes/cases.ts";

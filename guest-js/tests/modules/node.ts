@@ -14,6 +14,7 @@ function attempt(code: () => unknown): unknown {
 
 /** Returns random strings of up to six pieces. They are the same in each run. */
 function texts(count: number, pieces: string[]): string[] {
+  // The Park-Miller generator, with a fixed seed.
   let state = 1;
   const below = (limit: number) => {
     state = (state * 48271) % 2147483647;
@@ -179,7 +180,10 @@ export const same: Record<string, () => unknown> = {
   },
 };
 
-/** Each function must trap, with its name in the message. A mere exception would fail the test: `answer` catches it. */
+/**
+ * Each function must trap, which aborts the whole command, and its key must be part of the message. A mere exception
+ * would fail the test, because `answer` catches it.
+ */
 export const refused: Record<string, () => unknown> = {
   toLocaleDateString: () => new Date(0).toLocaleDateString("en-CA", { timeZone: "Asia/Tokyo" }),
   toLocaleTimeString: () => new Date(0).toLocaleTimeString(),

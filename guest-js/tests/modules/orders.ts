@@ -1,8 +1,9 @@
-// Sends charges to the service `billing`, which runs this module too.
+// A module for ../messages.test.ts. `buy` sends a charge to the service `billing`, which runs this module too, and
+// handles it in `messages.charge`. The `key` of a command, query or message is the field that selects its partition.
 
 import { command, defineModule, map, message, outbox, query, Refusal, sequence, t, table } from "quorate";
 
-// The amount of a charge selects its fate. 0 is a trap, and more than 5,000 is refused.
+// The amount of a charge selects its fate. 0 makes the receiver trap, and more than 5,000 is refused.
 /** The sender repeats this refused charge, with 1 cent. */
 const RETRIED = 10_000;
 /** The receiver writes one note for each cent of this charge. */
@@ -32,6 +33,7 @@ export default defineModule({
     newUuids: command({ returns: t.array(t.uuid()), handler: (cx) => [notes.insert(cx, 0), cx.uuid()] }),
   },
   queries: {
+    // The empty `key` means that the argument itself selects the partition.
     state: query({ args: t.u64(), key: "", returns: t.string().optional(), handler: states.get }),
   },
   messages: {

@@ -14,6 +14,7 @@ export default defineModule({
   },
   queries: {
     page: query({
+      // `after` and `until` are cursors: the page begins after the first, and ends with the second.
       args: { view: t.enum("up", "down", "odd"), after: t.string().nullable(), until: t.string().nullable() },
       returns: t.page(t.u8()),
       handler(cx, { view, after, until }) {

@@ -1,4 +1,5 @@
-// An earlier version of payments.ts, with a report of its own.
+// An earlier version of payments.ts, for ../typed-jobs.test.ts. Its jobs have no typed result: a worker is any session
+// with the capability `bank=v1`, and reports a finished job with the module's own command `done`.
 
 import { command, defineModule, jobs, t } from "quorate";
 

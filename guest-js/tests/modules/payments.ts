@@ -1,10 +1,12 @@
-// Typed jobs. guest-sdk/tests/collections/typed_jobs.rs has the same module in Rust.
+// The module of ../typed-jobs.test.ts. With typed jobs, the library takes a worker's result and calls `onDone` or
+// `onFailed`. guest-sdk/tests/collections/typed_jobs.rs has the same module in Rust.
 
 import { type Context, command, defineModule, item, jobs, map, query, Refusal, t } from "quorate";
 
 const outcomes = map("outcomes", t.u64(), t.string());
 const fault = item("fault", t.enum("none", "refusal", "trap"));
 
+/** Appends to the outcome of a job, so that a second call would show. Then fails if `fault` says so. */
 function record(cx: Context, id: bigint, outcome: string): void {
   outcomes.set(cx, id, `${outcomes.get(cx, id) ?? ""}${outcome}`);
   if (fault.get(cx) === "refusal") throw new Refusal(1, "not now");

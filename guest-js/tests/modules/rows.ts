@@ -15,13 +15,14 @@ const cards = table("cards", sequence("ids"), Card.named("Card")).index(
   { unique: true },
 );
 const files = table("files", t.uuid(), t.object({ id: t.uuid() }));
-/** It has no source of keys, and its index has the name of the method `patch`. */
+/** `insert` cannot generate keys for this table, and its index has the same name as the method `patch`. */
 const versions = table("versions", t.uint(), t.u8()).index("patch", t.u8(), (patch) => patch);
 const names = map("names", t.uint(), t.string());
 const card = (title: string) => ({ title, note: "n", owner: "ann", rank: 3 });
 
 export default defineModule({
   commands: {
+    // Returns the new id, or the code of the refusal. The command then succeeds, so the host undoes nothing.
     add: command({
       args: t.string(),
       returns: t.uint(),
@@ -53,10 +54,12 @@ export default defineModule({
       returns: Card,
       handler: (cx, { id, ...fields }) => cards.patch(cx, id, fields),
     }),
+    // `undefined` keeps the value of these fields.
     keep: command({
       returns: Card,
       handler: (cx) => cards.patch(cx, 1, { title: undefined, owner: undefined, rank: undefined }),
     }),
+    // The remaining commands misuse `patch` or `insert`. `force` bypasses the type checker.
     force: command({ args: t.json(), handler: (cx, fields) => void cards.patch(cx, 1, fields as never) }),
     unset: command({ handler: (cx) => void cards.patch(cx, 1, { note: undefined }) }),
     patchText: command({ handler: (cx) => void names.patch(cx, 1, "") }),

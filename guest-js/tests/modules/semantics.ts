@@ -1,4 +1,5 @@
-// Runs JavaScript that behaves differently in a module.
+// The module of ../semantics.test.ts. The command `run` runs one of the `cases`: JavaScript that behaves differently
+// in a module than in Node.js. The other commands and queries differ in who may call them.
 
 import {
   type Context,
@@ -21,6 +22,7 @@ export const SoldOut = defineError("sold-out", {
   message: ({ left }) => `only ${left} are left`,
 });
 
+// Top-level state: a constant is allowed, but a variable that commands change is not deterministic.
 const loaded = [1, 2, 3].map((number) => number * number);
 let counter = 0;
 
@@ -28,6 +30,7 @@ const recurse = (depth: number): number => (depth === 0 ? 0 : 1 + recurse(depth 
 
 const cases = {
   refusal(): never {
+    // Half of a surrogate pair, which UTF-8 cannot encode.
     throw new Refusal(1, "half \ud83d");
   },
   namedError(): never {
@@ -76,11 +79,13 @@ export default defineModule({
       returns: t.json(),
       allow: (user) => user.claims.role === "staff",
       handler(cx, name) {
+        // This write shows whether a failed case drops its changes.
         note.set(cx, name);
         return cases[name](cx);
       },
     }),
     closed: command({ handler() {} }),
+    // `allow` returns a truthy value other than `true`, which must not admit anybody.
     lax: command({ allow: () => "yes" as never, handler() {} }),
     own: command({ usersOnly: true, returns: t.string(), handler: (cx) => cx.user.id }),
   },

@@ -1,4 +1,5 @@
-// The shop with the state version 4. Its migration from 2 says that it includes the one from 3.
+// The shop of ../upgrades.test.ts, with the state version 4. Its migrations change nothing. Only the one from 2 says
+// that it goes all the way (`to: 4`), so a deployment over version 1 would skip a migration and is refused.
 
 import { defineModule, t, table } from "quorate";
 

@@ -1,4 +1,5 @@
-// The shop with the state version 3. It has a migration to version 2, and an upgrade after that.
+// The shop of ../upgrades.test.ts, with the state version 3. A migration leads from version 1 to 2, and an upgrade of
+// the rows from 2 to 3. A deployment over version 1 would skip the upgrade, so it is refused.
 
 import { defineModule, t, table } from "quorate";
 

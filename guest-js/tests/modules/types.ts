@@ -1,9 +1,11 @@
-// Has a command for each type. It stores its argument, as a key if it can be one, and returns what it reads.
+// The module of ../types.test.ts, with a command for each type. The command stores its argument, as a key if the type
+// can be one, and returns what it reads back.
 
 import { command, defineModule, item, type KeyType, map, query, t } from "quorate";
 import { OTHER } from "../../sdk/types/shape.ts";
 import { Type } from "../../sdk/types/type.ts";
 
+/** Returns a command that stores its argument in a map, as both key and value, and returns `[[key, value]]`. */
 function asKey<T>(name: string, type: KeyType<T>) {
   const stored = map(name, type, type);
   return command({
@@ -17,6 +19,7 @@ function asKey<T>(name: string, type: KeyType<T>) {
   });
 }
 
+/** Returns a command that stores its argument in an item, and returns what it reads back. */
 function asValue<T>(name: string, type: Type<T>) {
   const stored = item(name, type);
   return command({
@@ -95,7 +98,10 @@ const commands = {
   }),
 };
 
-/** The same without the help of the runtime, which takes only the usual values. */
+/**
+ * Returns the twin of a command without the fast path. The runtime converts common values in C, but leaves a type with
+ * the shape `OTHER` to the library's TypeScript code.
+ */
 function slowly({ args }: { args: unknown }, name: string) {
   const type = new Type({ ...(args as Type<unknown>), shape: OTHER });
   return type.key ? asKey(name, type as KeyType<unknown>) : asValue(name, type);
@@ -107,6 +113,7 @@ export default defineModule({
   commands: {
     ...(Object.fromEntries(slow) as object),
     ...commands,
+    // Bypasses the type checker, so that a test can store fields that `visit` does not have.
     storeAsItIs: command({ args: t.json(), handler: (cx, json) => visit.set(cx, json as never) }),
   },
   queries: {

@@ -1,4 +1,5 @@
-// Assertions for the programs that run inside the probe module (module.ts), where there is no `node:assert`.
+// Assertions for test programs that run inside a module, where there is no `node:assert`. The probe module (module.ts)
+// runs these programs, and puts the functions of this file into their scope.
 
 import { type Context, item, type Range, type Type } from "quorate";
 import { inspect } from "quorate/inspect";
@@ -36,12 +37,12 @@ export function expectError(work: () => unknown, message: RegExp): void {
   throw new Error(`no exception ${message} from ${work}`);
 }
 
-/** Returns an object as `t.record` reads it. */
+/** Returns an object as `t.record` reads it: without a prototype. */
 export function record<T>(fields: Record<string, T>): Record<string, T> {
   return Object.setPrototypeOf(fields, null);
 }
 
-/** Stores a value, and returns what is read then. */
+/** Stores a value, and returns what is read back. */
 export function throughStore(cx: Context, type: unknown, value: unknown): unknown {
   const stored = item("through", type as Type<unknown>);
   stored.set(cx, value);

@@ -1,5 +1,6 @@
 // Behaviour of types and collections that random cases do not reach. Each function is a test, which runs inside the
-// probe module (module.ts).
+// probe module (module.ts), on an empty store. `host` has the raw functions of the runtime:
+// `host.scan("", "", 0, limit)` returns the first entries of the whole store.
 
 import { type Context, item, type Json, jobs, map, type Type, t, table } from "quorate";
 import { host } from "quorate/runtime";
@@ -8,12 +9,14 @@ import type { AnyType } from "quorate/types/type";
 import { project } from "quorate/types/unknown-fields";
 import { expect, expectError, record, throughStore } from "./checks.ts";
 
+/** Parses JSON as a value of this type. Returns `BAD` if it does not match. */
 const read = (type: AnyType, json: string) => type.read(host.fromJson(json));
 /** Returns arrays that are nested this deep. */
 const nested = (levels: number) => host.fromJson("[".repeat(levels) + "]".repeat(levels)) as Json;
 
 const Guest = t.object({ customer: t.object({ mail: t.string() }) });
 const Member = t.object({ customer: t.object({ mail: t.string(), account: t.uint() }) });
+/** A field for which null and absence mean different things. */
 const Patch = t.string().nullable().optional();
 
 /** Returns a table with this many rows, whose ids and ranks count from 0. */
@@ -62,6 +65,7 @@ export const examples: Record<string, (cx: Context) => void> = {
     for (const [type, value] of cases) expect(throughStore(cx, type, value), value);
     const Tagged = t.union(t.object({ kind: t.literal("a") }), t.object({ kind: t.literal("b"), x: t.u8() }));
     expectError(() => throughStore(cx, Tagged, { kind: "a", x: 1 }), /unknown field `x`/);
+    // A project without the setting `strict` drops the unknown field.
     project.isStrict = false;
     try {
       expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
@@ -114,6 +118,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "bytes can fill a value"(cx) {
     const picture = item("picture", t.bytes());
+    // In base64, this is just below the limit of 1 MiB for a value.
     picture.set(cx, new Uint8Array(786_000).fill(7));
     expect([picture.get(cx)?.length, picture.get(cx)?.at(-1)], [786_000, 7]);
     for (const text of ['"AA"', '"AB=="', '"A A=="', '"A?=="']) expect(read(t.bytes(), text), BAD);
@@ -174,6 +179,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "a page that would skip too much ends at its last item, or fails"(cx) {
     const texts = map("texts", t.u8(), t.string());
+    // The 19 texts of 256 KiB are more than the 4 MiB that a filter may skip. "00" is the cursor of the id 0.
     for (let id = 0; id < 20; id++) texts.set(cx, id, id === 0 ? "" : "x".repeat(1 << 18));
     const empty = texts.values(cx).filter((text) => text === "");
     expect(empty.page(null, 5), { items: [""], next: "00" });

@@ -1,5 +1,5 @@
-// Runs programs that tests in Rust write (tests/src/probe.rs). One module serves all their types, because each
-// build takes seconds.
+// The probe module: runs JavaScript programs that tests in Rust generate (tests/src/probe.rs). Each build of a module
+// takes seconds, so the tests send their code to this one module instead.
 
 import * as library from "quorate";
 import { fromHex } from "quorate/bytes";
@@ -10,6 +10,7 @@ import { examples } from "./examples.ts";
 import * as readers from "./readers.ts";
 
 const { command, defineModule, query, t } = library;
+/** The names that a program can use, besides `cx`. */
 const scope = { ...library, ...checks, ...readers, examples, fromHex };
 
 export default defineModule({

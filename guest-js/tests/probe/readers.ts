@@ -1,5 +1,8 @@
 // The checks of the fuzz targets `js_json` and `js_shapes`, which feed any bytes to the parsers of the runtime.
 // They run inside the probe module (module.ts).
+//
+// There are two implementations of each type: the library's, in TypeScript, and the runtime's fast path in C, which
+// gets the type as a `shape`. `BAD` is the result for input that does not match a type.
 
 import { t } from "quorate";
 import { type Bytes, host } from "quorate/runtime";
@@ -30,7 +33,7 @@ const Line = t.object({
   owner: t.uuid().nullable().optional(),
 });
 
-/** The corpus depends on this order, so add types at the end. */
+/** The saved inputs of the fuzzer select a type by its index, so add types at the end. */
 const TYPES: AnyType[] = [
   t.string(),
   t.boolean(),
@@ -66,6 +69,7 @@ export function compareShapes(choice: number, bytes: Bytes): void {
 function compareValue({ read, write, shape }: AnyType, bytes: Bytes): void {
   const json = parsed(bytes);
   const value = json === BAD ? BAD : read(json);
+  // The library's value is also the fallback, so this passes if the runtime declines.
   expect(host.fromJsonAs(shape, bytes, value), value);
   if (value !== BAD) {
     const written = host.toJson(write(value));
@@ -77,9 +81,9 @@ function compareValue({ read, write, shape }: AnyType, bytes: Bytes): void {
 function compareKey({ shape, key }: AnyType, bytes: Bytes): void {
   if (!key) return;
   const reader = { bytes, at: 0 };
-  const start = key.decode(reader);
+  const leadingKey = key.decode(reader);
   // A key must use up all the bytes.
-  const decoded = reader.at === bytes.length ? start : BAD;
+  const decoded = reader.at === bytes.length ? leadingKey : BAD;
   expect(host.fromKeyAs(shape, bytes, 0) ?? decoded, decoded, "the key");
   if (decoded !== BAD)
     expect(host.toKeyAs(shape, decoded, "") ?? key.encode(decoded), bytes, "the encoded key");

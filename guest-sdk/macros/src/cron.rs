@@ -22,7 +22,7 @@ const DAY_OF_MONTH: Field = Field { name: "day of month", min: 1, max: 31, names
 const MONTH: Field = Field { name: "month", min: 1, max: 12, names: MONTHS };
 const DAY_OF_WEEK: Field = Field { name: "day of week", min: 0, max: 7, names: WEEKDAYS };
 
-/// The greatest length of each month, by its number.
+/// Maximum number of days in each month, indexed from 1.
 const MONTH_DAYS: [u32; 13] = [0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 const SHORTHANDS: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
@@ -36,12 +36,16 @@ const SHORTHANDS: [(&str, &str); 7] = [
 /// Each line is `OFFSET|YEARLY CHANGES|DATED CHANGES|NAMES` (docs/internals/module-abi.md, "Schedules").
 const TIME_ZONES: &str = include_str!("time_zones.txt");
 
-/// The parts of `quorate_guest::__private::Cron`, which documents them.
+/// The parts of `quorate_guest::__private::Cron`, which documents their format.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Expression {
+    /// A bit set for each field: bit n is set if the value n matches.
     pub(crate) fields: [u64; 5],
+    /// The zone's offset after its last change, in minutes east of UTC. Unused if the zone has yearly changes.
     pub(crate) offset: i64,
+    /// The changes of the offset that recur each year, as for daylight saving time.
     pub(crate) yearly: Vec<i64>,
+    /// The changes of the offset that happen only once.
     pub(crate) dated: Vec<i64>,
 }
 
@@ -56,6 +60,7 @@ pub(crate) fn parse(expression: &str) -> Result<Expression, String> {
     let Some(rules) = rules_of(zone) else {
         return Err(format!("\"{zone}\" is not a time zone, such as Europe/Berlin"));
     };
+    // The rules are three lists of numbers. The first has only the offset.
     let numbers = |part: &str| part.split(' ').filter_map(|number| number.parse().ok()).collect();
     let parts: Vec<Vec<i64>> = rules.split('|').map(numbers).collect();
     let [offset, yearly, dated] = parts.try_into().expect("a zone has three parts");
@@ -97,10 +102,11 @@ fn fields(words: &[&str]) -> Result<[u64; 5], String> {
     let months = MONTH.list_bits(month_text)?;
     let weekdays = DAY_OF_WEEK.list_bits(weekday_text)?;
 
-    // A day matches if it is in either of the two sets of days. So a field that does not restrict
-    // the days gets the empty set, and the other one decides.
+    // Cron joins the two fields for the day with "or": `0 0 1 * MON` is due on the 1st, and on each Monday. But a `*`
+    // does not take part: `0 0 * * MON` is due only on Mondays. So such a field gets the empty set.
     let is_unrestricted = |text: &str| matches!(text, "*" | "*/1");
     if is_unrestricted(weekday_text) {
+        // Refuse a date that never comes, such as 30 February.
         let first_day = days.trailing_zeros();
         let has_that_day =
             |month: usize| (months >> month) & 1 == 1 && first_day <= MONTH_DAYS[month];
@@ -110,7 +116,7 @@ fn fields(words: &[&str]) -> Result<[u64; 5], String> {
         return Ok([minutes, hours, days, months, 0]);
     }
     let days = if is_unrestricted(day_text) { 0 } else { days };
-    // Sunday is both 0 and 7.
+    // Sunday is both 0 and 7, so copy bit 7 to bit 0.
     let weekdays = weekdays | (weekdays >> 7);
     Ok([minutes, hours, days, months, weekdays])
 }

@@ -10,26 +10,31 @@ use syn::{Data, DeriveInput, Error, Fields, Ident, LitInt, LitStr, Result, Token
 
 use crate::field::{self, Field};
 
-/// `quorate_guest::Error::RESERVED`.
+/// Codes from here on belong to the library. Equals `quorate_guest::Error::RESERVED`.
 const RESERVED_CODES: u32 = 0xffff_0000;
 const EXAMPLE: &str = r#"#[error(code = 1, "the message")]"#;
 
 struct Variant {
     ident: Ident,
+    /// The name for clients, in kebab-case.
     name: String,
     code: u32,
     message: LitStr,
+    /// The doc comment.
     description: String,
     fields: Vec<Field>,
 }
 
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
-    let (variants, mistake) = match variants(input) {
+    let (variants, mistake) = match parse_variants(input) {
         Ok(variants) => (variants, None),
         Err(mistake) => (Vec::new(), Some(mistake.to_compile_error())),
     };
-    // After a mistake, the traits are implemented without variants, so that no other errors follow.
-    let rest = mistake.is_some().then(|| quote!(_ => ::core::unreachable!(),));
+    // If the enum has a mistake, still implement the traits, with only this match arm. Otherwise the compiler would
+    // bury the real error under errors about missing traits.
+    let fallback_arm = mistake.is_some().then(|| quote!(_ => ::core::unreachable!(),));
+    // Each variant adds an entry to the table, and a match arm to each of the three methods. `split` takes an error
+    // apart into the index of its variant and its fields, and `join` is the reverse.
     let mut table = Vec::new();
     let mut split = Vec::new();
     let mut join = Vec::new();
@@ -60,7 +65,7 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
             const VARIANTS: &'static [::quorate_guest::__private::ErrorVariant] = &[#(#table),*];
 
             fn split(self) -> (usize, ::std::vec::Vec<::quorate_guest::__private::AnyValue>) {
-                match self { #(#split)* #rest }
+                match self { #(#split)* #fallback_arm }
             }
 
             fn join(__index: usize, __values: &mut ::quorate_guest::__private::Values) -> Self {
@@ -72,7 +77,7 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
         impl #generics ::core::fmt::Display for #ident #arguments #bounds {
             #[allow(unused_variables, reason = "a message need not show all fields")]
             fn fmt(&self, __f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                match self { #(#display)* #rest }
+                match self { #(#display)* #fallback_arm }
             }
         }
 
@@ -85,7 +90,8 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     }
 }
 
-fn variants(input: &DeriveInput) -> Result<Vec<Variant>> {
+/// Reads the variants of the enum, and checks their attributes, codes and fields.
+fn parse_variants(input: &DeriveInput) -> Result<Vec<Variant>> {
     let data = match &input.data {
         Data::Enum(data) if input.generics.params.is_empty() && !data.variants.is_empty() => data,
         _ => {
@@ -133,6 +139,7 @@ fn variants(input: &DeriveInput) -> Result<Vec<Variant>> {
     Ok(variants)
 }
 
+/// Parses `code = 1, "the message"`.
 fn code_and_message(input: ParseStream<'_>) -> Result<(LitInt, LitStr)> {
     let key: Ident = input.parse()?;
     if key != "code" {

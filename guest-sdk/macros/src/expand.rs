@@ -4,6 +4,13 @@
 //!   dispatch commands, queries and hooks to them;
 //! - the WebAssembly exports;
 //! - the trait `NameCalls`, with which tests and clients call the functions.
+//!
+//! A *hook* is a function that the cluster calls at an event, such as a timer. *Clients* are trusted programs, *users*
+//! are people who have signed in, and *visitors* have not. Users may call a function that is *open*, and everybody
+//! may call a query that is *public*.
+//!
+//! The `subject` of a hook is the argument of its attribute, such as `TIMERS` in `#[timer(TIMERS)]`. The variables of
+//! the generated code begin with `__`, so that they hide no name of the author.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -14,6 +21,7 @@ use crate::field::Field;
 use crate::message::{KeyParameter, messaging, optional};
 use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_unit, last_segment};
 
+/// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, .. } = module;
     // Outboxes, timers and schedules count as collections, although the author need not list them.
@@ -24,6 +32,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         |path: &Path| outboxes.iter().any(|outbox| outbox.to_string() == quote!(#path).to_string());
     let row_versions =
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
+    // An outbox that the author has listed too must not appear twice.
     let collections = collections.iter().filter(|path| !is_outbox(path));
     let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
 
@@ -91,16 +100,18 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     }
 }
 
-/// Returns the exports. Users get one for commands and one for queries, each only if such a function is open.
+/// Returns the WebAssembly exports. If users may call any command or query, the result also has the export for that
+/// kind, and the implementation of `UserModule` behind it.
 fn exports(module: &Module) -> TokenStream {
     let Module { ty, commands, queries, .. } = module;
     let name = module.name.as_ref();
     let name = name.map_or_else(|| quote!(::core::env!("CARGO_PKG_NAME")), |name| quote!(#name));
     let mut methods = Vec::new();
-    let mut exports = Vec::new();
+    let mut user_exports = Vec::new();
     if commands.iter().any(|command| command.is_open) {
+        // `export_module!` takes the name of each export, and its variant of `Export`.
         let run = dispatch(commands, Entrance::Users);
-        exports.push(quote!(_quorate_user_command: UserCommand));
+        user_exports.push(quote!(_quorate_user_command: UserCommand));
         methods.push(quote! {
             fn user_command(
                 __cx: &mut ::quorate_guest::Context<Self>,
@@ -113,7 +124,7 @@ fn exports(module: &Module) -> TokenStream {
     }
     if queries.iter().any(|query| query.is_open || query.is_public) {
         let run = dispatch(queries, Entrance::Users);
-        exports.push(quote!(_quorate_user_query: UserQuery));
+        user_exports.push(quote!(_quorate_user_query: UserQuery));
         methods.push(quote! {
             fn user_query(
                 __cx: &::quorate_guest::ReadContext,
@@ -135,7 +146,7 @@ fn exports(module: &Module) -> TokenStream {
             }
         });
     }
-    if exports.is_empty() {
+    if user_exports.is_empty() {
         return quote!(::quorate_guest::export_module!(#ty, name: #name););
     }
     quote! {
@@ -144,7 +155,7 @@ fn exports(module: &Module) -> TokenStream {
             #(#methods)*
         }
 
-        ::quorate_guest::export_module!(@module #ty, #name, run_with_users #(, #exports)*);
+        ::quorate_guest::export_module!(@module #ty, #name, run_with_users #(, #user_exports)*);
     }
 }
 
@@ -194,13 +205,15 @@ enum Entrance {
     Visitors,
 }
 
-/// Returns the body of the method that runs commands or queries.
+/// Returns the body of the method that runs commands or queries: a `match` on the index of the called function, with an
+/// arm for each function that this entrance reaches.
 fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     let cx = local("__cx", Span::call_site());
     let forbidden = quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden()));
     let sender = match entrance {
         Entrance::Clients => quote!(::quorate_guest::Sender::Client),
         Entrance::Users => quote!(::quorate_guest::Sender::User(__user)),
+        // A public query takes no sender.
         Entrance::Visitors => TokenStream::new(),
     };
     let otherwise = match entrance {
@@ -247,6 +260,7 @@ pub(crate) fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
     quote_spanned!(hook.result.span()=> Self::#ident(#cx #(, #arguments)*)?)
 }
 
+/// Returns the `Schedule` for a function with `#[schedule]`. The parser has put its other fields into `subject`.
 fn schedule(hook: &Hook) -> TokenStream {
     let fields = &hook.subject;
     let call = call(hook, &["__due"]);
@@ -259,39 +273,45 @@ fn schedule(hook: &Hook) -> TokenStream {
     })
 }
 
-/// Returns the items of `Module` that call the hooks.
+/// Returns the items of `Module` that call the hooks. Each `hook_method` has the method's name, its parameters after
+/// the context, and its statements.
 fn hooks(module: &Module) -> TokenStream {
     let session = quote!(__session: ::quorate_guest::SessionId);
     let capabilities = quote!(__capabilities: &::quorate_guest::Capabilities);
-    let mut timers = routes(module, "timer", "fired", &quote!(&__event));
+    let mut timers = routed_calls(module, "timer", "fired", &quote!(&__event));
+    // Reached only by a timer that belongs to no hook.
     timers.push(quote!(::quorate_guest::__private::ignore_timer(__cx, &__event)));
     let methods = [
         hook_method(
             "__job_done",
             &quote!(mut __event: ::quorate_guest::__private::DoneJob),
-            &job_done_routes(module),
+            &job_done_calls(module),
         ),
-        hook_method("init", &quote!(__argument: &[u8]), &calls(module, "init", &["__argument"])),
+        hook_method(
+            "init",
+            &quote!(__argument: &[u8]),
+            &hook_calls(module, "init", &["__argument"]),
+        ),
         hook_method("timer", &quote!(__event: ::quorate_guest::Timer<'_>), &timers),
         hook_method(
             "job_failed",
             &quote!(__event: ::quorate_guest::FailedJob),
-            &routes(module, "job_failed", "failed", &quote!(__event)),
+            &routed_calls(module, "job_failed", "failed", &quote!(__event)),
         ),
         hook_method(
             "session_created",
             &quote!(#session, #capabilities),
-            &calls(module, "session_created", &["__session", "__capabilities"]),
+            &hook_calls(module, "session_created", &["__session", "__capabilities"]),
         ),
         hook_method(
             "session_expired",
             &quote!(#session, __reason: ::quorate_guest::SessionEnd, #capabilities),
-            &calls(module, "session_expired", &["__session", "__reason", "__capabilities"]),
+            &hook_calls(module, "session_expired", &["__session", "__reason", "__capabilities"]),
         ),
         hook_method(
             "request_acknowledged",
             &quote!(#session, __up_to: u64),
-            &calls(module, "request_acknowledged", &["__session", "__up_to"]),
+            &hook_calls(module, "request_acknowledged", &["__session", "__up_to"]),
         ),
         migrations(module, "migrate", "MIGRATES_FROM", "from"),
         migrations(module, "migrate_down", "MIGRATES_DOWN_TO", "to"),
@@ -299,7 +319,7 @@ fn hooks(module: &Module) -> TokenStream {
     quote!(#(#methods)*)
 }
 
-/// Returns a method of `Module` with these statements. Without any, the default method applies.
+/// Returns a method of `Module` with these statements, or `None` if there are none, so that the default applies.
 fn hook_method(name: &str, parameters: &TokenStream, body: &[TokenStream]) -> Option<TokenStream> {
     if body.is_empty() {
         return None;
@@ -314,18 +334,24 @@ fn hook_method(name: &str, parameters: &TokenStream, body: &[TokenStream]) -> Op
 }
 
 /// Returns the calls of all hooks of one kind.
-fn calls(module: &Module, kind: &'static str, offered: &[&str]) -> Vec<TokenStream> {
+fn hook_calls(module: &Module, kind: &'static str, offered: &[&str]) -> Vec<TokenStream> {
     module.hooks_of(kind).map(|hook| call(hook, offered)).collect()
 }
 
-/// Returns a statement for each hook of one kind. The statement passes `event` to the method `ask`
-/// of the hook's collection. If the event belongs there, it calls the hook with the answer, and returns.
-fn routes(module: &Module, kind: &'static str, ask: &str, event: &TokenStream) -> Vec<TokenStream> {
+/// Returns a statement for each hook of one kind, which calls the hook if `event` belongs to its collection. `matcher`
+/// names the collection's method that decides this, such as `fired`:
+/// `if let Some(key) = TIMERS.fired(cx, event)? { hook(cx, key)?; return Ok(()); }`.
+fn routed_calls(
+    module: &Module,
+    kind: &'static str,
+    matcher: &str,
+    event: &TokenStream,
+) -> Vec<TokenStream> {
     let route = |hook: &Hook| {
         let collection = &hook.subject;
         let call = call(hook, &["__value"]);
-        let ask = Ident::new(ask, collection.span());
-        quote!(if let ::core::option::Option::Some(__value) = #collection.#ask(__cx, #event)? {
+        let matcher = Ident::new(matcher, collection.span());
+        quote!(if let ::core::option::Option::Some(__value) = #collection.#matcher(__cx, #event)? {
             #call;
             return ::core::result::Result::Ok(());
         })
@@ -333,8 +359,8 @@ fn routes(module: &Module, kind: &'static str, ask: &str, event: &TokenStream) -
     module.hooks_of(kind).map(route).collect()
 }
 
-/// As [`routes`], for `#[job_done]`, which gets two values.
-fn job_done_routes(module: &Module) -> Vec<TokenStream> {
+/// As [`routed_calls`], for `#[job_done]`, which gets two values.
+fn job_done_calls(module: &Module) -> Vec<TokenStream> {
     let route = |hook: &Hook| {
         let jobs = &hook.subject;
         let call = call(hook, &["__job", "__result"]);
@@ -347,8 +373,10 @@ fn job_done_routes(module: &Module) -> Vec<TokenStream> {
 
 /// Returns the items of `Module` for the migrations in one direction, if there are any.
 ///
-/// `kind` is their attribute. `list` is the constant of `Module` that lists the versions of the other
-/// module, and `field` is the field of a `MigrationStep` that has such a version.
+/// | direction | `kind`, the attribute | `list`, the constant with the other versions | `field` of a `MigrationStep` |
+/// |---|---|---|---|
+/// | up | `migrate` | `MIGRATES_FROM` | `from` |
+/// | down | `migrate_down` | `MIGRATES_DOWN_TO` | `to` |
 fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> Option<TokenStream> {
     let hooks: Vec<&Hook> = module.hooks_of(kind).collect();
     if hooks.is_empty() {
@@ -360,20 +388,7 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
     let field = format_ident!("{field}");
     let versions: Vec<_> = hooks.iter().map(|hook| &hook.subject).collect();
     let done = quote!(::quorate_guest::MigrationProgress::Done);
-    let calls = hooks.iter().map(|hook| {
-        let call = call(hook, &["__step"]);
-        let refusal = jump(hook, &hooks, module.state_version)
-            .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
-        let check = hook.migration.map(|MigrationSpan { other, own }| {
-            let is_down = hook.kind != "migrate";
-            quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
-        });
-        if is_unit(&hook.result) {
-            quote!({ #refusal #check #call; #done })
-        } else {
-            quote!({ #refusal #check #call })
-        }
-    });
+    let arms = hooks.iter().map(|hook| migration_arm(hook, &hooks, module.state_version, &done));
     Some(quote! {
         const #list: &'static [u32] = &[#(#versions),*];
 
@@ -382,8 +397,8 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
             __step: ::quorate_guest::MigrationStep<'_>,
         ) -> ::quorate_guest::Result<::quorate_guest::MigrationProgress> {
             ::core::result::Result::Ok(match __step.#field {
-                #(#versions => #calls,)*
-                // The default implementation refuses.
+                #(#versions => #arms,)*
+                // No hook has this version. The default implementation of the method without steps refuses it.
                 __other => {
                     <Self as ::quorate_guest::Module>::#at_once(__cx, __other, __step.argument)?;
                     #done
@@ -393,13 +408,30 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
     })
 }
 
-/// Returns an error message if a migration would skip one of the `others`. A deployment runs only one
-/// migration, so that one must cover the whole distance to the `current` state version.
-fn jump(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
+/// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. The block first refuses
+/// to skip one of the `others`, or an upgrade of rows. A migration that returns `()` is `done` after one step.
+fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {
+    let call = call(hook, &["__step"]);
+    let refusal = skip_message(hook, others, current)
+        .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
+    let check = hook.migration.map(|MigrationSpan { other, own }| {
+        let is_down = hook.kind != "migrate";
+        quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
+    });
+    if is_unit(&hook.result) {
+        quote!({ #refusal #check #call; #done })
+    } else {
+        quote!({ #refusal #check #call })
+    }
+}
+
+/// Returns an error message if the migration `hook` would skip one of the `others`. A deployment runs only one
+/// migration. So in state version 3, `#[migrate(from = 1)]`, which ends at 2, would skip `#[migrate(from = 2)]`.
+fn skip_message(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
     let MigrationSpan { other, own } = hook.migration?;
     let versions = others.iter().filter_map(|hook| Some(hook.migration?.other));
-    let skipped =
-        versions.filter(|version| other < *version && (own..current).contains(version)).min()?;
+    let is_skipped = |version: &u32| other < *version && (own..current).contains(version);
+    let skipped = versions.filter(is_skipped).min()?;
     let is_down = hook.kind != "migrate";
     let direction = if is_down { "to" } else { "from" };
     let options = if is_down {

@@ -1,5 +1,8 @@
 //! The parts of `#[module]` for partitions and messages: parses the option `key` and the attribute
 //! `#[message]`, and generates the table of message handlers and `#[refused]` functions.
+//!
+//! A module sends a message through an *outbox*. The receiver's `#[message]` function handles it. If that returns an
+//! error, the sender's `#[refused]` function gets the message back.
 
 use heck::ToKebabCase;
 use proc_macro2::{Span, TokenStream};
@@ -50,6 +53,7 @@ impl KeyPath {
             return Err(Error::new(self.span, format!("the function has no parameter `{first}`")));
         };
         let Field { ty, default, .. } = &parameters[index];
+        // These types are optional, or are neither a string nor an integer.
         let unfit = ["Option", "Vec", "bool", "f32", "f64"];
         if default.is_some() || unfit.iter().any(|name| is_named(ty, name)) {
             return Err(Error::new(
@@ -67,6 +71,7 @@ pub(crate) struct Handler {
     pub(crate) name: String,
     /// The services that may send the message.
     from: Vec<String>,
+    /// The field of the message that selects the receiving partition.
     key: Option<KeyPath>,
     description: String,
     /// True if the function takes the sender, `&Peer`, before the message.
@@ -76,6 +81,7 @@ pub(crate) struct Handler {
 }
 
 impl Handler {
+    /// Checks the signature of the function, and reads the options. `parameters` are those after the context.
     pub(crate) fn parse(
         attribute: &Attribute,
         item: &ImplItemFn,
@@ -148,6 +154,7 @@ pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
 
 /// Returns the table entry for a function with `#[refused]`.
 fn refusal_handler(hook: &Hook) -> TokenStream {
+    // The subject of `#[refused(OUTBOX)]` is the constant of the outbox.
     let outbox = &hook.subject;
     let call = call(hook, &["__message", "__error"]);
     quote!(::quorate_guest::__private::RefusalHandler {
@@ -169,6 +176,7 @@ pub(crate) fn messaging(module: &Module) -> Option<TokenStream> {
         return None;
     }
     let handlers = module.handlers.iter().map(Handler::describe);
+    // The name of the client that may carry messages between clusters.
     let relay = module.relay.as_ref().map_or_else(|| "relay".to_owned(), LitStr::value);
     Some(quote! {
         const __MESSAGING: ::core::option::Option<::quorate_guest::__private::Messaging<Self>> =

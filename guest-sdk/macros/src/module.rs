@@ -20,7 +20,7 @@ use crate::cron;
 use crate::field::{self, Field};
 use crate::message::{Handler, KeyParameter, KeyPath};
 
-/// The attributes of hooks, and the parameters that follow the context.
+/// The attribute of each hook, and the parameters that it may take after the context, as error messages show them.
 const HOOKS: [(&str, &[&str]); 11] = [
     ("init", &["argument: &[u8]"]),
     ("timer", &["key"]),
@@ -44,11 +44,15 @@ pub(crate) struct Module {
     pub(crate) name: Option<LitStr>,
     pub(crate) state_version: u32,
     pub(crate) collections: Vec<Path>,
+    /// Collections and fields of earlier versions whose data the module gives up.
     pub(crate) dropped: Vec<LitStr>,
     pub(crate) error: Option<Type>,
+    /// The type of the requests that the module sends to clients.
     pub(crate) request: Option<Type>,
+    /// The name of the client that may carry messages between clusters.
     pub(crate) relay: Option<LitStr>,
-    /// Stands for the feature `strict` in the tests of the library, which need both kinds of modules in one build.
+    /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
+    /// because they need strict and other modules in one build.
     pub(crate) is_strict: bool,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
@@ -67,17 +71,21 @@ pub(crate) struct Function {
     pub(crate) is_open: bool,
     /// True if visitors and all users may call the query. It takes no `Sender`.
     pub(crate) is_public: bool,
+    /// The parameter with the partition key.
     pub(crate) key: Option<KeyParameter>,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
 }
 
-/// As `quorate_guest::__private::Form`.
+/// The JSON of a call, as in `quorate_guest::__private::Form`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
+    /// `{"name":{"parameter":5}}`.
     Fields,
+    /// `{"name":5}`.
     Transparent,
+    /// `5`.
     Unnamed,
 }
 
@@ -86,7 +94,8 @@ pub(crate) struct Hook {
     /// The name of the attribute.
     pub(crate) kind: &'static str,
     pub(crate) ident: Ident,
-    /// The timers, jobs or outbox that the hook serves, the other state version of a migration, or the fields of a schedule.
+    /// The argument of the attribute: the timers, jobs or outbox that the hook serves, the other state version of a
+    /// migration, or the fields of a schedule. Empty for the other hooks.
     pub(crate) subject: TokenStream,
     pub(crate) migration: Option<MigrationSpan>,
     /// The locations of the parameters after the context, for error messages.
@@ -97,14 +106,15 @@ pub(crate) struct Hook {
 /// The two state versions between which a migration converts the data, in either direction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MigrationSpan {
-    /// The version of the other module.
+    /// The version that the data comes from, or goes back to: 1 in `#[migrate(from = 1, to = 3)]`.
     pub(crate) other: u32,
-    /// The version that the attribute names for this side, or else the one after `other`.
+    /// The version at the newer end: 3 in that example. It is `other + 1` if the attribute does not name it.
     pub(crate) own: u32,
 }
 
 impl MigrationSpan {
-    /// Parses `(from = 1, to = 3)`. The option `other_key` is required, and `own_key` is optional.
+    /// Parses `(from = 1, to = 3)`. `other_key` and `own_key` name the options for the two fields, and only the first
+    /// is required. Returns `None` for any mistake.
     fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
         let mut other = None;
         let mut own = None;
@@ -114,10 +124,8 @@ impl MigrationSpan {
                 key if key == own_key => &mut own,
                 _ => return Err(option.error("unexpected option")),
             };
-            match version.replace(state_version(&option)?) {
-                None => Ok(()),
-                Some(_) => Err(option.error("repeated option")),
-            }
+            let earlier = version.replace(parse_state_version(&option)?);
+            if earlier.is_some() { Err(option.error("repeated option")) } else { Ok(()) }
         });
         parsed.ok()?;
         let other: u32 = other?;
@@ -157,7 +165,7 @@ impl Module {
                 if let Err(mistake) = module.add(function) {
                     mistakes.push(mistake);
                 }
-                remove_attributes(function);
+                replace_attributes(function);
             }
         }
         (module, mistakes)
@@ -172,7 +180,7 @@ impl Module {
     fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
         match text_of(&option.path).as_str() {
             "name" => self.name = Some(option.value()?.parse()?),
-            "state_version" => self.state_version = state_version(option)?,
+            "state_version" => self.state_version = parse_state_version(option)?,
             "error" => self.error = Some(option.value()?.parse()?),
             "request" => self.request = Some(option.value()?.parse()?),
             "relay" => self.relay = Some(option.value()?.parse()?),
@@ -208,7 +216,7 @@ impl Module {
             return Err(Error::new_spanned(second, text));
         }
         let kind = text_of(attribute.path());
-        let parameters = parameters(&function.sig, &kind)?;
+        let parameters = parameters_after_context(&function.sig, &kind)?;
         if let Some((kind, offered)) = HOOKS.iter().find(|(hook, _)| *hook == kind) {
             let hook = Hook::parse(kind, offered, attribute, &function.sig, &parameters)?;
             return self.add_hook(hook, attribute);
@@ -219,7 +227,7 @@ impl Module {
         self.add_function(Function::parse(attribute, function, &parameters)?, &kind)
     }
 
-    /// `kind` is `command` or `query`.
+    /// Adds a `command` or a `query`, as `kind` says. Fails if clients could not tell it from another one of that kind.
     fn add_function(&mut self, function: Function, kind: &str) -> Result<()> {
         let others = if kind == "query" { &mut self.queries } else { &mut self.commands };
         for other in others.iter() {
@@ -250,6 +258,7 @@ impl Module {
         Ok(())
     }
 
+    /// Fails if another hook has the same attribute and argument, or if a migration names the module's own version.
     fn add_hook(&mut self, hook: Hook, attribute: &Attribute) -> Result<()> {
         let subject = hook.subject.to_string();
         let is_same =
@@ -259,7 +268,9 @@ impl Module {
             return Err(Error::new_spanned(attribute, text));
         }
         let version = self.state_version;
-        if hook.kind.starts_with("migrate") && subject == quote!(#version).to_string() {
+        let migrates_own_version =
+            hook.kind.starts_with("migrate") && subject == quote!(#version).to_string();
+        if migrates_own_version {
             let text = format!(
                 "the module itself has state version {version}; increase `state_version` in `#[module]`"
             );
@@ -286,22 +297,17 @@ impl Function {
             result: result(&item.sig)?,
         };
         let mut key = None;
-        if !matches!(attribute.meta, Meta::Path(_)) {
+        if has_arguments(attribute) {
             attribute.parse_nested_meta(|option| function.set(&option, &mut key))?;
         }
         if function.is_public && (function.is_open || !attribute.path().is_ident("query")) {
             let text = "`public` is only for queries, and includes `users`";
             return Err(Error::new_spanned(attribute, text));
         }
-        // The sender is not among the parameters that a client sends.
-        let parameters = match parameters {
-            _ if !function.is_open => parameters,
-            [sender, rest @ ..] if is_named(&sender.ty, "Sender") => rest,
-            _ => {
-                let text = "every user can call this function, so it must check who does: \
-                            add `sender: quorate_guest::Sender` after the context";
-                return Err(Error::new_spanned(&function.ident, text));
-            }
+        let parameters = if function.is_open {
+            without_sender(&function.ident, parameters)?
+        } else {
+            parameters
         };
         function.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
         function.key = key.map(|key| key.in_parameters(&function.parameters)).transpose()?;
@@ -313,6 +319,8 @@ impl Function {
         Err(Error::new_spanned(attribute, mistake))
     }
 
+    /// Applies one option of `#[command(..)]` or `#[query(..)]`. The partition key goes to `key`, because it can be
+    /// looked up only once the parameters are known.
     fn set(&mut self, option: &ParseNestedMeta<'_>, key: &mut Option<KeyPath>) -> Result<()> {
         match text_of(&option.path).as_str() {
             "key" => *key = Some(KeyPath::parse(option)?),
@@ -335,7 +343,23 @@ impl Function {
     }
 }
 
+/// Removes the `Sender` from the parameters of a function that users may call, because no client sends it.
+fn without_sender<'a, 'b>(
+    function: &Ident,
+    parameters: &'a [&'b PatType],
+) -> Result<&'a [&'b PatType]> {
+    match parameters {
+        [sender, rest @ ..] if is_named(&sender.ty, "Sender") => Ok(rest),
+        _ => {
+            let text = "every user can call this function, so it must check who does: \
+                        add `sender: quorate_guest::Sender` after the context";
+            Err(Error::new_spanned(function, text))
+        }
+    }
+}
+
 impl Hook {
+    /// `kind` and `offered` are an entry of [`HOOKS`]. `parameters` are those that the author has written.
     fn parse(
         kind: &'static str,
         offered: &[&str],
@@ -343,16 +367,17 @@ impl Hook {
         signature: &Signature,
         parameters: &[&PatType],
     ) -> Result<Self> {
+        // `form` is an example of the attribute's arguments, for the error message.
         let expected =
             |form: &str| Error::new_spanned(attribute, format!("expected `#[{kind}{form}]`"));
         let collection = |form| attribute.parse_args::<Path>().map_err(|_| expected(form));
-        let span = |other_key, own_key| {
-            let span = MigrationSpan::parse(attribute, other_key, own_key);
-            span.ok_or_else(|| expected(&format!("({other_key} = 1)")))
+        let versions = |other_key, own_key| {
+            let parsed = MigrationSpan::parse(attribute, other_key, own_key);
+            parsed.ok_or_else(|| expected(&format!("({other_key} = 1)")))
         };
         let migration = match kind {
-            "migrate" => Some(span("from", "to")?),
-            "migrate_down" => Some(span("to", "from")?),
+            "migrate" => Some(versions("from", "to")?),
+            "migrate_down" => Some(versions("to", "from")?),
             _ => None,
         };
         let subject = match kind {
@@ -364,7 +389,7 @@ impl Hook {
             "job_done" | "job_failed" => collection("(JOBS)")?.to_token_stream(),
             "refused" => collection("(OUTBOX)")?.to_token_stream(),
             "migrate" | "migrate_down" => migration.map(|span| span.other).to_token_stream(),
-            _ if matches!(attribute.meta, Meta::Path(_)) => TokenStream::new(),
+            _ if !has_arguments(attribute) => TokenStream::new(),
             _ => return Err(expected("")),
         };
         if let Some(extra) = parameters.get(offered.len()) {
@@ -399,23 +424,30 @@ fn schedule(function: &Ident, expression: &LitStr) -> Result<TokenStream> {
     Ok(quote!(name: #name, expression: #text, cron: #cron))
 }
 
+/// Returns the name of a path that is a single identifier, and otherwise the empty string.
 pub(crate) fn text_of(path: &Path) -> String {
     path.get_ident().map(Ident::to_string).unwrap_or_default()
 }
 
+/// Returns false for an attribute that is only a name, such as `#[command]`.
+fn has_arguments(attribute: &Attribute) -> bool {
+    !matches!(attribute.meta, Meta::Path(_))
+}
+
+/// Returns true for an attribute that `#[module]` defines.
 fn is_ours(attribute: &Attribute) -> bool {
     let name = text_of(attribute.path());
     ["command", "query", "message"].contains(&name.as_str())
         || HOOKS.iter().any(|(hook, _)| *hook == name)
 }
 
-/// Removes the attributes that the compiler does not know.
-fn remove_attributes(function: &mut ImplItemFn) {
+/// In a function of the module, removes the attributes that the compiler does not know, and adds `#[inline(never)]`.
+fn replace_attributes(function: &mut ImplItemFn) {
     if !function.attrs.iter().any(is_ours) {
         return;
     }
     function.attrs.retain(|attribute| !is_ours(attribute));
-    // Admission limits the size of a function, so the dispatcher must not contain all others.
+    // A node refuses WebAssembly with very large functions, so the dispatcher must not inline all the others.
     function.attrs.push(syn::parse_quote!(#[inline(never)]));
     for input in &mut function.sig.inputs {
         if let FnArg::Typed(parameter) = input {
@@ -427,7 +459,7 @@ fn remove_attributes(function: &mut ImplItemFn) {
     }
 }
 
-fn state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {
+fn parse_state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {
     let literal: LitInt = option.value()?.parse()?;
     match literal.base10_parse()? {
         0 => Err(Error::new_spanned(literal, "state versions start at 1")),
@@ -436,7 +468,7 @@ fn state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {
 }
 
 /// Checks the signature up to the context, and returns the parameters after it.
-fn parameters<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatType>> {
+fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatType>> {
     if let Some(keyword) = signature.asyncness {
         return Err(Error::new_spanned(keyword, "a module cannot wait; use a timer or a job"));
     }
@@ -462,17 +494,17 @@ fn parameters<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatTyp
     let Some(context) = parameters.next() else {
         return Err(Error::new_spanned(&signature.ident, text));
     };
-    match ungrouped(&context.ty) {
-        Type::Reference(reference)
-            if reference.mutability.is_some() == needs_mut
-                && is_named(&reference.elem, context_type) =>
-        {
-            Ok(parameters.collect())
-        }
-        other => Err(Error::new_spanned(other, text)),
+    let ty = ungrouped(&context.ty);
+    if let Type::Reference(reference) = ty
+        && reference.mutability.is_some() == needs_mut
+        && is_named(&reference.elem, context_type)
+    {
+        return Ok(parameters.collect());
     }
+    Err(Error::new_spanned(ty, text))
 }
 
+/// Reads a parameter that clients send, with its doc comment and its `#[default]` or `#[default(100)]`.
 pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
     let Pat::Ident(pattern) = &*parameter.pat else {
         let text = "a parameter needs a plain name, because clients send it by this name";
@@ -486,7 +518,7 @@ pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
     let attribute = parameter.attrs.iter().find(|attribute| attribute.path().is_ident("default"));
     let default = match attribute {
         None => None,
-        Some(attribute) if matches!(attribute.meta, Meta::Path(_)) => {
+        Some(attribute) if !has_arguments(attribute) => {
             Some(quote_spanned!(ty.span()=> ::core::default::Default::default()))
         }
         Some(attribute) => Some(attribute.meta.require_list()?.tokens.clone()),

@@ -17,10 +17,12 @@ use serde_json::value::RawValue;
 
 /// A value that hardly any type accepts.
 const NONSENSE: &str = r#"[{"":[0.5]}]"#;
-/// The usual defaults. A field that is written but never read has one of them in `kept`.
+/// The usual defaults. A field with `skip_deserializing` is ignored, but appears in `kept` with one of them.
 const EMPTY: [&str; 6] = ["null", "false", "0", "\"\"", "[]", "{}"];
-/// Maximum number of probes for one field. An object with more suspects than this may be a map.
+/// Maximum number of probes for one field of similar objects.
 const PROBES_MAX: usize = 8;
+/// An object with more suspects than this is first tested for being a map, which takes a single probe.
+const SUSPECTS_MAX: usize = PROBES_MAX;
 
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -30,13 +32,13 @@ type Reread<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// The treatment of an unknown field that is `null`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnknownNull {
-    /// A newer sender of a message writes it for an option that it does not use.
+    /// For messages between services: a newer sender writes `null` for a new option that it does not use.
     Ignored,
-    /// A client may want to clear a field, and misspell its name.
+    /// For calls of clients: the `null` may be meant to clear a field whose name is misspelt.
     Refused,
 }
 
-/// Fails if reading ignores a field of `sent`. `kept` returns the JSON of the value that was read.
+/// Fails if decoding ignores a field of `sent`, even one that is `null`. `kept` returns the JSON of the decoded value.
 pub(crate) fn refuse(
     sent: &str,
     kept: &dyn Fn() -> Option<String>,
@@ -71,9 +73,8 @@ struct Search<'a> {
     kept: &'a str,
     reread: Reread<'a>,
     null: UnknownNull,
-    /// The probes so far. Objects with the same field names probably have the same type, so they
-    /// share an entry for each field. The set has the probed values that were missing in `kept`, and
-    /// the empty string for all others.
+    /// The probes so far, so that none is repeated. The key is a field's name with all field names of its object,
+    /// because such objects probably have the same type. The set has the samples of [`Search::register_probe`].
     probed: BTreeMap<String, BTreeSet<String>>,
     /// The results of [`Search::ignores_new_field`], by the field names of the object.
     is_struct: BTreeMap<String, bool>,
@@ -104,7 +105,7 @@ impl Search<'_> {
         None
     }
 
-    /// `sent` has the fields of `object`.
+    /// As [`Search::within`], for the JSON `object`. `sent` has its fields, and `kept` what became of them.
     #[inline(never)]
     fn within_object(
         &mut self,
@@ -115,8 +116,9 @@ impl Search<'_> {
         let is_suspect =
             |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
         let suspects = sent.keys().filter(|name| is_suspect(name)).count();
-        // A map keeps all its keys, although it may spell them differently.
-        let is_map = suspects > PROBES_MAX
+        // The keys of a map are no fields, and need no probes. A map keeps all of them, but they look like suspects if
+        // it spells them differently, as it may with timestamps.
+        let is_map = suspects > SUSPECTS_MAX
             && sent.len() == kept.len()
             && !self.ignores_new_field(object, sent);
 
@@ -131,10 +133,10 @@ impl Search<'_> {
                 kept_value = guess_renamed(sent_value, sent, kept);
             }
             if !is_map && is_suspect(name) {
-                let case = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
-                let lost_value = if kept_value.is_none() { sent_value } else { "" };
-                if self.register_probe(case, lost_value) && self.is_unchanged(sent_value, NONSENSE)
-                {
+                let field = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
+                let sample = if kept_value.is_none() { sent_value } else { "" };
+                let needs_probe = self.register_probe(field, sample);
+                if needs_probe && self.is_unchanged(sent_value, NONSENSE) {
                     return Some(format!(".{name}"));
                 }
             }
@@ -145,10 +147,13 @@ impl Search<'_> {
         None
     }
 
-    /// Returns false if this probe was made before, or if its field has had enough probes.
-    fn register_probe(&mut self, case: String, lost_value: &str) -> bool {
-        let values = self.probed.entry(case).or_default();
-        values.len() < PROBES_MAX && values.insert(lost_value.to_owned())
+    /// Records a probe. Returns false if it was made before, or if its field has had enough probes.
+    ///
+    /// `sample` tells the probes of one field apart. For a field without a counterpart in `kept`, it is the sent value,
+    /// so each new value is probed. For a field with one, it is empty, so the field is probed only once.
+    fn register_probe(&mut self, field: String, sample: &str) -> bool {
+        let samples = self.probed.entry(field).or_default();
+        samples.len() < PROBES_MAX && samples.insert(sample.to_owned())
     }
 
     /// Returns true if an additional field in `object` changes nothing. A map would keep or refuse it.
@@ -158,6 +163,7 @@ impl Search<'_> {
             return *is_ignored;
         }
         let opening_brace = &object[..1];
+        // Insert a first field, whose name is a zero character.
         let with_new_field = format!(r#"{{"\u0000":{NONSENSE},"#);
         let is_ignored = self.is_unchanged(opening_brace, &with_new_field);
         self.is_struct.insert(names, is_ignored);
@@ -166,6 +172,7 @@ impl Search<'_> {
 
     /// Returns true if `sent` decodes to the same value after its slice `part` is replaced.
     fn is_unchanged(&self, part: &str, replacement: &str) -> bool {
+        // `part` points into `self.sent`, so the addresses give its offset.
         let start = part.as_ptr().addr() - self.sent.as_ptr().addr();
         let end = start + part.len();
         let changed = [&self.sent[..start], replacement, &self.sent[end..]].concat();
@@ -258,6 +265,7 @@ mod tests {
         };
         let found = find(&sent, &reread(&sent).unwrap(), &counted, UnknownNull::Refused);
         assert_eq!(found, None);
+        // One probe for each of the aliases `counts`, `items` and `name`.
         assert_eq!(reads.get(), 3);
     }
 
@@ -282,6 +290,7 @@ mod tests {
             .ok()
         };
         assert_eq!(refuse(&sent, &|| reread(&sent), &reread), Ok(()));
+        // One read for `kept`, one to recognise the map, and the probes for `password`.
         assert_eq!(reads.get(), 2 + PROBES_MAX);
         let misspelt = sent.replace(r#""password":"999""#, r#""pasword":"999""#);
         assert!(

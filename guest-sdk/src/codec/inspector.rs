@@ -12,8 +12,12 @@ use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// Maximum number of levels in stored JSON. Decoders read 127, and a page or a job adds some.
+/// Maximum nesting of stored JSON. Decoders read 127 levels, and a page or a job wraps the value in a few more.
 const JSON_DEPTH_MAX: u32 = 100;
+/// The levels of JSON that an array or object adds.
+const ONE_LEVEL: u32 = 1;
+/// The levels that a variant with several fields adds: `{"Name":[..]}`.
+const TWO_LEVELS: u32 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -67,7 +71,7 @@ struct Inspector<const HASHES: bool> {
     depth: u32,
 }
 
-/// Tells the kinds of values apart in a fingerprint. An integer has its width and sign instead.
+/// Tells the kinds of values apart in a fingerprint. An integer uses its width and sign instead, which are below 1000.
 #[derive(Clone, Copy)]
 enum Kind {
     Bool = 1000,
@@ -85,7 +89,7 @@ enum Kind {
 }
 
 impl<const HASHES: bool> Inspector<HASHES> {
-    /// Combines two results: as a hash, or as a sum of counts.
+    /// Combines two results: as a hash, or as a sum of counts. The multiplier is 2^64 divided by the golden ratio.
     fn mix(first: u64, second: u64) -> u64 {
         if !HASHES {
             return first + second;
@@ -99,12 +103,13 @@ impl<const HASHES: bool> Inspector<HASHES> {
         if HASHES { Self::mix(kind, bits) } else { 0 }
     }
 
+    /// Hashes eight bytes at a time. Bytes contain no `Some`, so their count is 0.
     fn bytes(kind: Kind, bytes: &[u8]) -> u64 {
         if !HASHES {
             return 0;
         }
         let (words, rest) = bytes.as_chunks::<8>();
-        // The leading 1 tells trailing bytes of different lengths apart.
+        // Pack the remaining bytes into one word, behind a 1. Without the 1, `[0]` and `[0, 0]` would be equal.
         let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
         let words = words.iter().map(|word| u64::from_le_bytes(*word));
         words.fold(Self::mix(kind as u64, last), Self::mix)
@@ -126,8 +131,8 @@ impl<const HASHES: bool> Inspector<HASHES> {
         Ok(Self::scalar(kind as u64, bits))
     }
 
-    /// Begins a value with parts. `start` is the result for its kind or name. In JSON, the parts are
-    /// `levels` deeper than the value: 2 for a variant such as `{"Name":[..]}`, and otherwise 1.
+    /// Begins a value with parts. `start` is the result for its kind or name. In JSON, the parts are `levels` deeper
+    /// than the value. Only stored values have a limit on their depth, and only they get a fingerprint.
     fn open(self, start: u64, levels: u32) -> Result<Parts<HASHES>, Unfit> {
         let depth = self.depth + levels;
         if HASHES && depth > JSON_DEPTH_MAX && self.format == Format::Json {
@@ -145,7 +150,8 @@ macro_rules! integers {
             let is_signed = <$type>::MIN != 0;
             let kind = u64::from(<$type>::BITS) + u64::from(is_signed);
             let bits = value as i128;
-            // The upper 64 bits are folded into the kind, mostly above its byte.
+            // `scalar` takes only 64 bits of the value, so the upper 64 go into its other argument. They are rotated
+            // left by one byte first, so that their lowest byte cannot cancel `kind`.
             let upper = (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64;
             Ok(Self::scalar(kind ^ upper, bits as u64))
         }
@@ -208,8 +214,9 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Inspected {
-        let own = if HASHES { Kind::Some as u64 } else { 1 };
-        Ok(Self::mix(own, value.serialize(self)?))
+        // In a count, this `Some` adds 1 to those inside it.
+        let this_some = if HASHES { Kind::Some as u64 } else { 1 };
+        Ok(Self::mix(this_some, value.serialize(self)?))
     }
 
     fn serialize_unit(self) -> Inspected {
@@ -235,21 +242,22 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         _: &str,
         value: &T,
     ) -> Inspected {
-        let mut parts = self.open(Self::variant(name, index), 1)?;
+        let mut parts = self.open(Self::variant(name, index), ONE_LEVEL)?;
         parts.add(value)?;
         Ok(parts.close())
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::scalar(Kind::List as u64, 0), 1)
+        self.open(Self::scalar(Kind::List as u64, 0), ONE_LEVEL)
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::scalar(Kind::List as u64, 1 + length as u64), 1)
+        // A sequence has 0 here, so even an empty tuple differs from it.
+        self.open(Self::scalar(Kind::List as u64, 1 + length as u64), ONE_LEVEL)
     }
 
     fn serialize_tuple_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::name(name), 1)
+        self.open(Self::name(name), ONE_LEVEL)
     }
 
     fn serialize_tuple_variant(
@@ -259,15 +267,15 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         _: &str,
         _: usize,
     ) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::variant(name, index), 2)
+        self.open(Self::variant(name, index), TWO_LEVELS)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::scalar(Kind::Map as u64, 0), 1)
+        self.open(Self::scalar(Kind::Map as u64, 0), ONE_LEVEL)
     }
 
     fn serialize_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::name(name), 1)
+        self.open(Self::name(name), ONE_LEVEL)
     }
 
     fn serialize_struct_variant(
@@ -277,7 +285,7 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         _: &str,
         _: usize,
     ) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::variant(name, index), 2)
+        self.open(Self::variant(name, index), TWO_LEVELS)
     }
 }
 
@@ -288,7 +296,7 @@ struct Parts<const HASHES: bool> {
     start: u64,
     /// The sum of the results for the parts so far. A sum does not depend on their order.
     sum: u64,
-    /// The key or the name of the next part.
+    /// The result for the key or the name of the next part. It stays 0 for elements.
     key: u64,
 }
 
@@ -345,6 +353,7 @@ macro_rules! fields {
                 self.add(value).map_err(|unfit| Unfit { field: unfit.field.or(Some(name)), ..unfit })
             }
 
+            // JSON can leave out a field. postcard has no names, and would read the next field in its place.
             fn skip_field(&mut self, name: &'static str) -> Result<(), Unfit> {
                 if self.inspector.format == Format::Json {
                     return Ok(());

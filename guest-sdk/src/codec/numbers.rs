@@ -1,4 +1,4 @@
-//! Finds a number of a payload that decoding has rounded.
+//! Refuses a payload if decoding has rounded one of its numbers.
 //!
 //! Some types take any number, such as `serde_json::Value` and `Decimal`. serde_json gives them an
 //! `f64` for each fraction and each integer beyond 64 bits, which loses digits. So if a payload has a
@@ -8,8 +8,8 @@
 
 use super::Malformed;
 
-/// A number with fewer characters than this is exact in an `f64`.
-const LONG: usize = 17;
+/// Shorter numbers lose no digits: an integer fits into 64 bits, and a fraction has at most 15 digits.
+const LONG_NUMBER_CHARS: usize = 17;
 
 /// A run of characters that looks like a number. It may be inside a string.
 struct Number<'a> {
@@ -18,9 +18,9 @@ struct Number<'a> {
     begins_string: bool,
 }
 
-/// A number in the JSON of the decoded value.
+/// A number that decoding has kept: it appears in the JSON when the decoded value is encoded again.
 struct KeptNumber<'a> {
-    /// See [`Number::nearest`].
+    /// The bits of the nearest `f64`. A kept number counts as a *copy* of a sent one if these are equal.
     nearest: u64,
     number: Number<'a>,
 }
@@ -30,6 +30,7 @@ impl Number<'_> {
         self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
     }
 
+    /// Returns true for an integer beyond 64 bits, and for a fraction if the module can have a `Decimal`.
     fn may_be_rounded(&self) -> bool {
         if self.is_integer() {
             self.text.parse::<u64>().is_err() && self.text.parse::<i64>().is_err()
@@ -43,6 +44,7 @@ impl Number<'_> {
         serde_json::from_slice(self.text.as_bytes()).ok().map(f64::to_bits)
     }
 
+    /// Returns the digits without sign, point, exponent and outer zeros: `125` for `-0.01250e3`.
     fn significant_digits(&self) -> impl Iterator<Item = u8> {
         let mantissa = self.text.split(['e', 'E']).next().unwrap_or_default();
         mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit)
@@ -51,8 +53,8 @@ impl Number<'_> {
 
 /// Returns the numbers with at least `length` characters.
 ///
-/// Such a number cannot hide between two bytes that are `length` apart. So the search jumps by that
-/// distance, and looks to both sides only when it lands on a character of a number.
+/// The search looks only at every `length`th byte, because such a number must cover one of them. When it
+/// lands on a character of a number, it looks left and right for the ends of that number.
 fn numbers(json: &[u8], length: usize) -> impl Iterator<Item = Number<'_>> {
     let is_part = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
     let mut at = length - 1;
@@ -77,7 +79,7 @@ fn numbers(json: &[u8], length: usize) -> impl Iterator<Item = Number<'_>> {
 /// Fails if the value that was decoded from `json` has a rounded copy of an integer or a decimal. `encode`
 /// returns the JSON of that value, and is called only if `json` has a long number.
 pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Malformed> {
-    let mut long = numbers(json, LONG).filter(Number::may_be_rounded).peekable();
+    let mut long = numbers(json, LONG_NUMBER_CHARS).filter(Number::may_be_rounded).peekable();
     if long.peek().is_none() {
         return Ok(());
     }
@@ -102,8 +104,8 @@ fn check_one(sent: &Number<'_>, kept: &[KeptNumber<'_>]) -> Result<(), Malformed
     if copies.clone().any(|copy| copy.significant_digits().eq(sent.significant_digits())) {
         return Ok(());
     }
-    // A fraction that became a float is as exact as its type allows. So only an integer or a
-    // decimal, which is encoded as a string, counts as rounded.
+    // No copy has the same digits. That is fine for a fraction that became a float, which is expected to round.
+    // It is an error if the client sent an integer, or if the copy is a `Decimal`, which is encoded as a string.
     match copies.find(|copy| sent.is_integer() || copy.begins_string) {
         Some(rounded) => {
             Err(Malformed::new(format!("{:.60} would be rounded to {}", sent.text, rounded.text)))

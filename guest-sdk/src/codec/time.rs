@@ -37,15 +37,16 @@ pub(crate) fn as_stored<T>(read: impl FnOnce() -> T) -> T {
 /// Returns microseconds since 1970.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     if IS_STORED.get() || !deserializer.is_human_readable() {
+        // `meaning` labels this number as a timestamp when the library describes the stored types.
         return meaning("timestamp", u64::deserialize(deserializer));
     }
-    deserializer.deserialize_any(TimeVisitor { deserializer: type_name::<D>() })
+    deserializer.deserialize_any(TimeVisitor { deserializer_name: type_name::<D>() })
 }
 
 struct TimeVisitor {
     /// The type name of the deserializer. It is the only hint whether the value is the key of a map
     /// (`MapKey` of serde_json), or is tried as a variant of an untagged enum (`ContentRef` of serde).
-    deserializer: &'static str,
+    deserializer_name: &'static str,
 }
 
 impl Visitor<'_> for TimeVisitor {
@@ -66,12 +67,12 @@ impl Visitor<'_> for TimeVisitor {
     fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
         // JSON quotes a number that is the key of a map.
         if let Ok(micros) = text.parse::<u64>()
-            && self.deserializer.contains("MapKey")
+            && self.deserializer_name.contains("MapKey")
         {
             return Ok(micros);
         }
         // In an untagged enum, the string may be meant for a different variant.
-        if self.deserializer.contains("ContentRef") {
+        if self.deserializer_name.contains("ContentRef") {
             return Err(E::invalid_type(Unexpected::Str(text), &"microseconds since 1970"));
         }
         parse_time(text).map_err(|expected| E::invalid_value(Unexpected::Str(text), &expected))

@@ -1,4 +1,7 @@
 //! Errors with a name and fields, and their payload (docs/internals/module-abi.md).
+//!
+//! A client receives such an error as `{"error":"sold-out","message":"..","fields":{..}}`. The payload of any other
+//! error is just its message.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +16,7 @@ use crate::functions::{AnyValue, ErrorVariant, FieldsJson, ValueType, Values, de
 /// An enum of errors. Implement it with [`#[derive(ModuleError)]`](crate::ModuleError).
 #[diagnostic::on_unimplemented(note = "add `#[derive(ModuleError)]` to `{Self}`")]
 pub trait NamedError: fmt::Display + Sized {
+    /// The name, code and fields of each variant, in the order of the source.
     #[doc(hidden)]
     const VARIANTS: &'static [ErrorVariant];
 
@@ -20,6 +24,7 @@ pub trait NamedError: fmt::Display + Sized {
     #[doc(hidden)]
     fn split(self) -> (usize, Vec<AnyValue>);
 
+    /// The reverse of `split`.
     #[doc(hidden)]
     fn join(index: usize, values: &mut Values) -> Self;
 }
@@ -81,6 +86,7 @@ impl Error {
     /// Decodes an error that a client has received.
     pub fn from_payload(code: u32, payload: &[u8]) -> Self {
         match serde_json::from_slice(payload) {
+            // serde would also read an array as this struct, but that is a plain message.
             Ok(ErrorJson { error, message, fields }) if payload.starts_with(b"{") => {
                 let details = Details { name: error.to_owned(), fields: fields.get().to_owned() };
                 Self { code, message, details: Some(Box::new(details)) }

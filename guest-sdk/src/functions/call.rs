@@ -3,6 +3,12 @@
 //!
 //! The macro generates no enum of commands. It writes a table of [`Function`]s, and a [`Call`] is an
 //! index into this table, with type-erased arguments. This file implements serde for it by hand.
+//!
+//! The [`Form`] of a function decides its JSON: `{"name":{"parameter":5}}` for `Fields`, `{"name":5}` for
+//! `Transparent`, and `5` for `Unnamed`. A call without parameters is `"name"`, or `null` for `Unnamed`.
+//!
+//! A *strict* module, built with the feature `strict`, refuses unknown fields at any depth, and tells null from
+//! absence.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -59,7 +65,7 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         (self.index, self.function(), Values::new(self.arguments))
     }
 
-    /// Encodes the call. The function must return `T`.
+    /// Encodes the call for a client or a test, with its partition key. The function must return `T`.
     pub fn typed<T>(self) -> TypedCall<T> {
         let result = &self.function().result;
         match self.key() {
@@ -71,8 +77,9 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
     /// Encodes the call. Fails if an `Option` in the arguments would arrive changed.
     fn payload(&self) -> crate::Result<Vec<u8>> {
         let json = codec::to_json(self)?;
-        // Only the `Some`s are counted: a module may refuse or normalise its arguments when it
-        // decodes them, so the values need not be equal.
+        // JSON can lose a `Some`: it writes `Some(None)` as null. So decode the call as the module will. Compare only
+        // the number of `Some`s, because a module may normalise its arguments. It may also refuse them, and then
+        // reports that itself.
         let Ok(received) = codec::from_json::<Self>(&json) else { return Ok(json) };
         let parameters = self.function().parameters;
         let arguments = self.arguments.iter().zip(&received.arguments);
@@ -98,7 +105,8 @@ impl<M: Module> Call<M, false> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
-        // A command without a key may write what belongs to any key.
+        // The place says which partition this cluster is. Without one, `rely_on` records that the cluster acts as the
+        // owner of all keys. That also holds for a command without a key, which may write data of any key.
         let place = place::rely_on(cx)?;
         let Some(key) = self.key()? else { return Ok(()) };
         place::check_key(place.as_ref(), &key)
@@ -130,6 +138,7 @@ impl<M: Module, const IS_QUERY: bool> Serialize for Call<M, IS_QUERY> {
     }
 }
 
+/// Writes a call in the form of its function.
 fn serialize<S: Serializer>(
     function: &Function,
     arguments: &FieldsJson<'_>,
@@ -152,6 +161,7 @@ fn serialize<S: Serializer>(
 
 impl<'de, M: Module, const IS_QUERY: bool> Deserialize<'de> for Call<M, IS_QUERY> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // An unnamed function is the only one of its kind, so the JSON is just its argument.
         let RawCall { index, json } = match Self::FUNCTIONS {
             [Function { form: Form::Unnamed, parameters: [], .. }] => {
                 <()>::deserialize(deserializer)?;
@@ -176,9 +186,10 @@ struct RawCall<'de> {
     json: ArgumentsJson<'de>,
 }
 
-/// The JSON of each parameter that the client has sent. The list may end early.
+/// The JSON of each parameter, in their order. A parameter that the client has left out is `None`, or beyond the end.
 type ArgumentsJson<'de> = Vec<Option<&'de RawValue>>;
 
+/// Decodes the arguments of a call. In a strict module, `decode_whole` also refuses unknown fields inside them.
 fn decode(
     function: &Function,
     json: &[Option<&RawValue>],
@@ -244,6 +255,7 @@ impl<'de> Visitor<'de> for CallVisitor {
             Form::Fields => object.next_value_seed(FieldsVisitor(function.parameters))?,
             Form::Transparent | Form::Unnamed => vec![Some(object.next_value()?)],
         };
+        // The object must have exactly one key.
         match object.next_key::<IgnoredAny>()? {
             Some(_) => Err(de::Error::invalid_length(2, &self)),
             None => Ok(RawCall { index, json }),
@@ -282,7 +294,8 @@ impl<'de> Visitor<'de> for FieldsVisitor {
         };
         let mut json = vec![None; self.0.len()];
         while let Some(index) = object.next_key_seed(NameVisitor(&find))? {
-            if json[index].replace(object.next_value()?).is_some() {
+            let earlier = json[index].replace(object.next_value()?);
+            if earlier.is_some() {
                 return Err(de::Error::duplicate_field(self.0[index].name));
             }
         }
@@ -318,7 +331,8 @@ impl Visitor<'_> for NameVisitor<'_> {
 #[serde(transparent)]
 pub struct Reply(pub(super) Box<RawValue>);
 
-// `Module` requires these two. The schema of a module comes from its `Definition`.
+// `Module` requires these two implementations, but the real schema comes from the `Definition`. `true` accepts any
+// JSON.
 impl JsonSchema for Reply {
     fn schema_name() -> Cow<'static, str> {
         "Reply".into()

@@ -1,4 +1,5 @@
-//! The link between the methods that `#[module]` writes and those who send calls.
+//! Connects the typed methods that `#[module]` generates, such as `sim.deposit(5)`, with the simulator or the client
+//! that sends the call.
 
 use std::marker::PhantomData;
 
@@ -30,6 +31,7 @@ pub struct TypedCall<T> {
     payload: Result<Vec<u8>>,
     key: Option<String>,
     result: &'static ValueType,
+    /// The type that `result` decodes.
     result_type: PhantomData<fn() -> T>,
 }
 
@@ -52,7 +54,8 @@ impl<T: 'static> TypedCall<T> {
         self.payload.clone()
     }
 
-    /// Returns the key of the call, if its function has one. [`partition_of`](crate::partition_of) finds its partition.
+    /// Returns the partition key of the call, if its function has one. Pass it to
+    /// [`partition_of`](crate::partition_of) to find the partition.
     pub fn key(&self) -> Option<&str> {
         self.key.as_deref()
     }

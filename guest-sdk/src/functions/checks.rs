@@ -1,10 +1,11 @@
-//! Finds the mistakes in a module's declarations that the compiler cannot see.
+//! Finds the mistakes in a module's declarations that the compiler cannot see. `entry.rs` runs these checks.
 
 use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::declaration::check_distinct;
 
-/// Runs at each build, installation and deployment.
+/// Fails if two collections have the same name, or if a module with the feature `strict` has an argument that cannot
+/// tell null from absence. Runs at each build, installation and deployment.
 pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
     // This needs much code, so only the simulator and the build for the schema have it.
@@ -34,7 +35,8 @@ fn check_nulls(function: &super::Function) -> Result<()> {
     Ok(())
 }
 
-/// Searches the description of a parameter's type (`store/stored_type.rs`). Returns the name of the field.
+/// Returns the name of a field whose type is an `Option<Option<T>>`. It searches the JSON that describes the
+/// parameter's type (`store/stored_type.rs`), in which such a type is `{"optional":{"optional":T}}`.
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 fn described_nested_option(parameter: &super::Field, form: super::Form) -> Option<String> {
     const OPTION: &str = r#"{"optional":"#;

@@ -3,7 +3,9 @@
 //! serde buffers the input of such types, so their description (`store/stored_type.rs`) does not show the fields.
 //! Their JSON Schema does. From it, this file builds one *probe* for each field that accepts null: a small value of
 //! the whole type, in which this field is set. It then decodes the probe twice, as it is and with null in the field.
-//! If null removes two `Some`s at once, the type cannot tell null from absence.
+//!
+//! For example, `{"id":1,"note":"1000"}` gives `note` the value `Some(Some("1000"))`. With null, it should become
+//! `Some(None)`, which has one `Some` less. If it has two less, the type has read null as absence.
 //!
 //! A probe that the type refuses shows nothing, for example if a string must have a special form.
 
@@ -19,7 +21,7 @@ const DEPTH_MAX: usize = 8;
 /// Limits the combinations of the variants of several flattened enums.
 const ALTERNATIVES_MAX: usize = 256;
 
-/// A schema without `$ref`, `allOf`, `anyOf` and `oneOf`.
+/// The schema of one variant of a type. The schemas behind `$ref`, `allOf`, `anyOf` and `oneOf` are merged into it.
 type Alternative = Map<String, Value>;
 
 struct Probe {
@@ -28,7 +30,7 @@ struct Probe {
     pointer: String,
 }
 
-/// Returns the name of such a field in `ty`.
+/// Returns the name of a field in `ty` that reads null as absence, if there is one.
 pub(super) fn field_that_loses_null(ty: &ValueType) -> Option<String> {
     let mut generator = SchemaGenerator::default();
     let schema = (ty.schema)(&mut generator).to_value();
@@ -38,9 +40,10 @@ pub(super) fn field_that_loses_null(ty: &ValueType) -> Option<String> {
     probe.pointer.rsplit('/').next().map(str::to_owned)
 }
 
-/// Returns `None` if the probe shows nothing.
+/// Returns true if the probe's field reads null as absence, and `None` if the probe shows nothing.
 fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> {
-    // A default inside the field could add a `Some` of its own.
+    // If decoding fills in a default inside the field, that may be one more `Some`, which null would remove too. Such a
+    // probe would give a false alarm.
     let kept: Value = serde_json::from_str(&ty.reread(&value.to_string())?).ok()?;
     if count_values(kept.pointer(pointer)?) != count_values(value.pointer(pointer)?) {
         return None;
@@ -51,7 +54,9 @@ fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> 
     };
     let mut with_null = value.clone();
     *with_null.pointer_mut(pointer)? = Value::Null;
-    Some(count_options(value)? >= count_options(&with_null)? + 2)
+    let options_with_value = count_options(value)?;
+    let options_with_null = count_options(&with_null)?;
+    Some(options_with_value >= options_with_null + 2)
 }
 
 /// Counts a value and its parts, without those that are null.
@@ -66,7 +71,7 @@ fn count_values(value: &Value) -> usize {
 
 struct ProbeBuilder<'a> {
     definitions: &'a Map<String, Value>,
-    /// The schemas that have their probes. Each is searched only once, which also ends recursion.
+    /// The schemas that were searched already. Each is searched only once, which also ends recursion.
     seen: BTreeSet<String>,
 }
 
@@ -78,6 +83,7 @@ impl ProbeBuilder<'_> {
             return probes;
         }
         for alternative in self.alternatives(schema, 0) {
+            // For an array, wrap each probe of its items in an array of one item.
             if let Some(items) = alternative.get("items") {
                 let inner = self.probes(items).into_iter();
                 probes.extend(inner.map(|Probe { value, pointer }| Probe {
@@ -85,22 +91,23 @@ impl ProbeBuilder<'_> {
                     pointer: format!("/0{pointer}"),
                 }));
             }
-            if let Some(Value::Object(object)) = self.smallest_of(&alternative, 0) {
+            if let Some(Value::Object(object)) = self.smallest_non_null(&alternative, 0) {
                 probes.extend(self.object_probes(&alternative, &object));
             }
         }
         probes
     }
 
-    /// `object` is the smallest value of `alternative`.
+    /// Returns the probes for the fields of an object, and for the fields inside them. Each is a copy of `object`, the
+    /// smallest value of `alternative`, with one field set.
     fn object_probes(
         &mut self,
         alternative: &Alternative,
         object: &Map<String, Value>,
     ) -> Vec<Probe> {
         let mut fields = properties(alternative);
-        if let Some(values @ Value::Object(_)) = alternative.get("additionalProperties") {
-            // The object is a map. Both strings and integers accept this key.
+        if let Some(values) = map_values(alternative) {
+            // Both strings and integers accept this key.
             fields.insert("1".to_owned(), values.clone());
         }
         let mut probes = Vec::new();
@@ -108,9 +115,11 @@ impl ProbeBuilder<'_> {
             let mut inner = self.probes(&schema);
             let alternatives = self.alternatives(&schema, 0);
             if alternatives.iter().any(accepts_null) {
-                let values = alternatives.iter().filter_map(|one| self.smallest_of(one, 0));
-                inner.extend(values.take(1).map(|value| Probe { value, pointer: String::new() }));
+                // The field itself needs a probe. The empty pointer stands for the whole value.
+                let value = alternatives.iter().find_map(|one| self.smallest_non_null(one, 0));
+                inner.extend(value.map(|value| Probe { value, pointer: String::new() }));
             }
+            // The escapes of a JSON pointer (RFC 6901).
             let segment = name.replace('~', "~0").replace('/', "~1");
             for Probe { value, pointer } in inner {
                 let mut whole = object.clone();
@@ -121,7 +130,7 @@ impl ProbeBuilder<'_> {
         probes
     }
 
-    /// Returns one alternative for each variant of a type.
+    /// Returns one alternative for each variant of a type. `depth` is 0 outside of the recursion.
     fn alternatives(&self, schema: &Value, depth: usize) -> Vec<Alternative> {
         let Some(own) = schema.as_object() else { return Vec::new() };
         if depth > DEPTH_MAX {
@@ -129,13 +138,15 @@ impl ProbeBuilder<'_> {
         }
         let list =
             |keyword| own.get(keyword).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        // A value must match the schema's own keywords, and one choice of each of these groups.
+        // A value must match the schema's own keywords, and one choice of each group. `anyOf` and `oneOf` are groups.
+        // Each part of `allOf`, and the target of `$ref`, is a group with a single choice.
         let mut groups = vec![list("anyOf"), list("oneOf")];
         groups.extend(list("allOf").chunks(1));
         let reference = own.get("$ref").and_then(Value::as_str);
         let definition = reference.and_then(|path| self.definitions.get(path.rsplit('/').next()?));
         groups.extend(definition.map(std::slice::from_ref));
 
+        // Build all combinations of one choice from each group.
         let mut alternatives = vec![own.clone()];
         for group in groups.into_iter().filter(|group| !group.is_empty()) {
             let choices: Vec<_> =
@@ -154,11 +165,11 @@ impl ProbeBuilder<'_> {
         if *schema == true || alternatives.iter().any(accepts_null) {
             return Some(Value::Null);
         }
-        alternatives.iter().find_map(|alternative| self.smallest_of(alternative, depth + 1))
+        alternatives.iter().find_map(|alternative| self.smallest_non_null(alternative, depth + 1))
     }
 
     /// Returns a small value other than null. An object has only its required fields.
-    fn smallest_of(&self, schema: &Alternative, depth: usize) -> Option<Value> {
+    fn smallest_non_null(&self, schema: &Alternative, depth: usize) -> Option<Value> {
         let list = |keyword| schema.get(keyword).and_then(Value::as_array).into_iter().flatten();
         let mut constants = schema.get("const").into_iter().chain(list("enum"));
         if let Some(constant) = constants.find(|constant| !constant.is_null()) {
@@ -179,6 +190,7 @@ impl ProbeBuilder<'_> {
                 let items = list("prefixItems").map(|item| self.smallest(item, depth));
                 Value::Array(items.collect::<Option<_>>()?)
             }
+            // The only type left is "object".
             _ => {
                 let fields = properties(schema);
                 let required = list("required").filter_map(Value::as_str);
@@ -211,6 +223,14 @@ fn merged(base: &Alternative, other: &Alternative) -> Alternative {
 
 fn properties(schema: &Alternative) -> Map<String, Value> {
     schema.get("properties").and_then(Value::as_object).cloned().unwrap_or_default()
+}
+
+/// Returns the schema of the values, if the type is a map. A map with integer keys has it under a pattern.
+fn map_values(schema: &Alternative) -> Option<&Value> {
+    match schema.get("patternProperties") {
+        Some(Value::Object(patterns)) => patterns.values().next(),
+        _ => schema.get("additionalProperties").filter(|values| values.is_object()),
+    }
 }
 
 fn type_names(schema: &Alternative) -> Vec<&str> {

@@ -22,9 +22,9 @@ pub(crate) fn parts(
     let responses = results(commands, received);
     let answers = results(queries, received);
     let errors: Vec<Value> = errors.iter().map(|variant| error(variant, received)).collect();
-    // Last, when the names of the module's own types are known.
-    let command = named(command, "Command", "A command.", sent, received);
-    let query = named(query, "Query", "A query.", sent, received);
+    // This comes last, because `move_to_defs` must know the names of the module's own types.
+    let command = move_to_defs(command, "Command", "A command.", sent, received);
+    let query = move_to_defs(query, "Query", "A query.", sent, received);
     Directions {
         sent: json!({ "command": command, "query": query }),
         received: json!({
@@ -52,6 +52,7 @@ fn calls(functions: &[Function], generator: &mut SchemaGenerator) -> Value {
     }
 }
 
+/// Describes the JSON with which a client calls one function.
 fn call(function: &Function, generator: &mut SchemaGenerator) -> Value {
     let name = function.name;
     let tagged = |content: Value| {
@@ -95,8 +96,9 @@ fn with_access(mut call: Value, function: &Function) -> Value {
     call
 }
 
-/// Moves a list of calls to `$defs`, unless a type of the module has this name.
-fn named(
+/// Moves the schema of all commands, or of all queries, to `$defs` under `name`, and returns a reference to it.
+/// Returns the schema unchanged if it is not a list of calls, or if a type of the module has this name.
+fn move_to_defs(
     calls: Value,
     name: &str,
     description: &str,
@@ -147,6 +149,7 @@ fn error(variant: &ErrorVariant, generator: &mut SchemaGenerator) -> Value {
     )
 }
 
+/// Describes an object with these fields.
 fn object(
     fields: &[Field],
     is_required: fn(&Field) -> bool,
@@ -174,6 +177,7 @@ fn field(field: &Field, generator: &mut SchemaGenerator) -> Value {
     described(schema.to_value(), field.description)
 }
 
+/// Adds a description to a schema, unless it is empty.
 fn described(mut schema: Value, description: &str) -> Value {
     if !description.is_empty() {
         schema["description"] = description.into();

@@ -59,10 +59,11 @@ impl Values {
 pub struct ValueType {
     encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
     decode: fn(&str) -> serde_json::Result<AnyValue>,
-    /// Returns the number of `Some` in a value.
+    /// Returns the number of `Some` in a value. This tells `None` from `Some(None)`, which are both null in JSON.
     pub(super) count_options: fn(&dyn Any) -> u64,
     /// Returns `Some(None)` if the type is an `Option<Option<T>>`; see [`some_null`].
     pub(super) some_null: fn() -> Option<AnyValue>,
+    /// Describes the type as JSON (`store/stored_type.rs`), for the checks in `checks.rs`.
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     pub(super) describe: fn() -> String,
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
@@ -94,6 +95,7 @@ impl ValueType {
             #[cfg(not(target_arch = "wasm32"))]
             decode: |json| serde_json::from_str::<T>(json).map(erase),
             count_options: |value| {
+                // `check_finite` walks the whole value, and counts each `Some` on the way.
                 codec::check_finite(value.downcast_ref::<T>().expect(SAME_TYPE)).unwrap_or(0)
             },
             some_null: || None,
@@ -118,7 +120,7 @@ impl ValueType {
         })
     }
 
-    /// As [`Self::decode`], but also fails for a field that the type would drop.
+    /// As [`Self::decode`], but also fails for a field that the type would ignore.
     pub(super) fn decode_whole(&self, json: &str) -> Result<AnyValue, String> {
         let value = self.decode(json)?;
         dropped_fields::refuse(json, &|| self.text(&*value), &|json| self.reread(json))?;
@@ -130,6 +132,7 @@ impl ValueType {
         self.text(&*(self.decode)(json).ok()?)
     }
 
+    /// Returns the JSON of a value as a string.
     fn text(&self, value: &dyn Any) -> Option<String> {
         self.encode(value).ok().map(|json| Box::<str>::from(json).into())
     }
@@ -155,13 +158,13 @@ impl Field {
     }
 }
 
-/// Decodes the values of `fields`. `json_of` returns the JSON of the field with an index.
+/// Decodes the values of `fields` with `decode`. `json_of(index)` returns the JSON of a field, unless it is absent.
 pub(crate) fn decode_fields<'a>(
     fields: &[Field],
     json_of: &dyn Fn(usize) -> Option<&'a RawValue>,
     decode: fn(&ValueType, &str) -> Result<AnyValue, String>,
 ) -> Result<Vec<AnyValue>, String> {
-    let decode = |(index, field): (usize, &Field)| {
+    let decode_field = |(index, field): (usize, &Field)| {
         let name = field.name;
         match json_of(index) {
             Some(json) => {
@@ -170,14 +173,15 @@ pub(crate) fn decode_fields<'a>(
             None => field.when_absent().ok_or_else(|| format!("missing field `{name}`")),
         }
     };
-    fields.iter().enumerate().map(decode).collect()
+    fields.iter().enumerate().map(decode_field).collect()
 }
 
 /// Fields and their values, which are serialized as an object.
 pub(crate) struct FieldsJson<'a> {
     pub(crate) fields: &'a [Field],
     pub(crate) values: &'a [AnyValue],
-    /// True if the reader tells null from absence. A `None` is then left out where null would be a `Some`.
+    /// True if the reader tells null from an absent field. It reads null as `Some(None)` for an `Option<Option<T>>`,
+    /// so the `None` of such a field must be left out.
     pub(crate) is_strict: bool,
 }
 
@@ -186,6 +190,7 @@ impl Serialize for FieldsJson<'_> {
         let mut object = serializer.serialize_map(None)?;
         for (field, value) in self.fields.iter().zip(self.values) {
             let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
+            // The value is `None`, and its type would read null as `Some(None)`.
             let is_left_out = self.is_strict
                 && json.get() == "null"
                 && (field.ty.count_options)(&**value) == 0
@@ -198,7 +203,7 @@ impl Serialize for FieldsJson<'_> {
     }
 }
 
-/// Names, which are shown as serde shows the variants or fields that it expected.
+/// Formats names for an error message, as serde does: "expected one of `a`, `b`".
 pub(super) struct Expected<I>(pub(super) I);
 
 impl<I: Iterator<Item = &'static str> + Clone> fmt::Display for Expected<I> {

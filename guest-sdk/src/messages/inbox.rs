@@ -4,6 +4,9 @@
 //! has taken. A relay may deliver a batch twice, so messages up to that position are ignored. If a
 //! handler returns an error, the receipt keeps this *refusal* until a later batch shows that the
 //! sender has seen it.
+//!
+//! If a message cannot be given to any handler, the receiver takes no later ones: the *pair* of sender and receiver is
+//! *stopped*. The receiver's *place* says which partition of which service it is.
 
 use super::protocol::{Delivered, Delivery, Message, Peer, Receipt, Refusal};
 use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
@@ -46,16 +49,19 @@ pub(super) fn deliver<M: Module>(
         partition: from.partition,
         ..Receipt::default()
     });
+    // A mark is the random id of a message. The marks show whether both sides mean the same messages.
     let mark_at = |offset: u64| {
         let message = messages.get(usize::try_from(offset).ok()?)?;
         Some(message.mark.clone())
     };
     let Some(already_taken) = old_receipt.taken_after(after, mark_at) else {
-        // The batch is late, or one side was restored. Only the sender can tell which.
+        // The batch does not fit the receipt: it is late, or one side was restored from a backup. Only the sender can
+        // tell which, so answer with the unchanged receipt.
         return Ok(Delivered { receipt: old_receipt, stopped: None });
     };
 
-    // The sender has seen all refusals up to `after`.
+    // The messages of the batch follow the position `after`. The sender has seen all refusals up to there, so the
+    // receipt can forget them.
     let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
 
@@ -65,7 +71,8 @@ pub(super) fn deliver<M: Module>(
             break;
         }
         let number = receipt.last.number + 1;
-        // An operator may have skipped or returned the first messages.
+        // An operator may have skipped the first messages, which accepts them without an effect. Or the operator has
+        // returned them, which refuses them.
         let result = if offset < *skip {
             Ok(())
         } else if offset < *give_back {
@@ -93,6 +100,7 @@ pub(super) fn deliver<M: Module>(
     }
 
     if receipt != old_receipt {
+        // The data now depends on which partition this cluster is, so record that.
         place::rely_on(cx)?;
         records::put(cx, &key, &receipt)?;
     }

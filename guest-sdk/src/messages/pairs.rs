@@ -1,8 +1,11 @@
 //! The sender's side of messages: one queue, a [`Pair`], for each receiving partition.
 //!
-//! A waiting message has two stored entries. Its body is in the collection of its outbox, so that a
-//! deployment checks its type. The rest is in the queue, which orders the messages of all outboxes
-//! for one service.
+//! A *relay* is the process that carries the messages. The receiver's *receipt* says up to which message it has taken
+//! them, and which ones its handlers have refused. `protocol.rs` explains the fields of both records.
+//!
+//! An *outbox* is the collection through which a module sends one type of message. A waiting message has two stored
+//! entries: its body is in its outbox, so that a deployment checks its type, and the rest is in the queue, which orders
+//! the messages of all outboxes for one service.
 //!
 //! A message goes through these states:
 //!
@@ -40,6 +43,7 @@ const BATCH_BYTES: usize = 256 << 10;
 #[derive(Serialize, Deserialize)]
 struct Queued {
     name: String,
+    /// A random id, by which both sides notice a restore from a backup.
     mark: String,
     /// When the message was sent, in microseconds since 1970.
     time: u64,
@@ -58,7 +62,7 @@ pub(super) enum Verdict {
 
 /// The result of an attempt to remove the first message of a pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Settled {
+enum Popped {
     Removed,
     /// The `#[refused]` function has failed, so the message stays.
     PairStopped,
@@ -80,9 +84,9 @@ impl Pair {
         records::put(cx, &records::key(PAIRS, &self.service, self.partition), self)
     }
 
-    /// Updates the age of the oldest message, and saves the pair.
-    fn finish<M: Module>(mut self, cx: &mut Context<'_, M>) -> Result<Self> {
-        self.since = if self.waiting == 0 { 0 } else { self.queued(cx, 0)?.time };
+    /// Sets `since` to the time of the first waiting message, saves the pair, and returns it.
+    fn save_with_since<M: Module>(mut self, cx: &mut Context<'_, M>) -> Result<Self> {
+        self.since = if self.waiting == 0 { 0 } else { self.message_at(cx, 0)?.time };
         self.save(cx)?;
         Ok(self)
     }
@@ -93,14 +97,14 @@ impl Pair {
         key
     }
 
-    /// The key belongs to the collection of the outbox, whose name is `SERVICE/NAME`.
+    /// Returns the stored key of a body. It belongs to the collection of the outbox, whose name is `SERVICE/NAME`.
     fn body_key(&self, name: &str, offset: u64) -> Vec<u8> {
         let partition = self.partition as u8;
         let slot = (self.first + offset).to_be_bytes();
         [self.service.as_bytes(), b"/", name.as_bytes(), &[0, partition], &slot].concat()
     }
 
-    fn queued(&self, cx: &ReadContext<'_>, offset: u64) -> Result<Queued> {
+    fn message_at(&self, cx: &ReadContext<'_>, offset: u64) -> Result<Queued> {
         records::get(cx, &self.queue_key(offset))?.ok_or_else(|| self.missing(offset))
     }
 
@@ -144,16 +148,16 @@ impl Pair {
         Ok(())
     }
 
-    /// Removes the first message. If it was refused and not skipped, the module's `#[refused]`
-    /// function runs first.
+    /// Removes the first message. If it was refused, and no operator has skipped it, the module's `#[refused]`
+    /// function runs first. If that fails, the message stays, and the pair is stopped.
     #[inline(never)]
-    fn settle<M: Module>(
+    fn pop_or_stop<M: Module>(
         &mut self,
         cx: &mut Context<'_, M>,
         handlers: &[RefusalHandler<M>],
         refusal: Option<Error>,
-    ) -> Result<Settled> {
-        let message = self.queued(cx, 0)?;
+    ) -> Result<Popped> {
+        let message = self.message_at(cx, 0)?;
         let is_refused = refusal.is_some();
         if let Some(error) = refusal
             && self.skip == 0
@@ -165,12 +169,12 @@ impl Pair {
                 let name = &message.name;
                 let text = format!("cannot handle the refusal of message {number} ({name}): {why}");
                 self.stopped = Some(shortened(text));
-                return Ok(Settled::PairStopped);
+                return Ok(Popped::PairStopped);
             }
             *self = Self::load(cx, &self.service, self.partition)?;
         }
         self.pop(cx, &message, is_refused)?;
-        Ok(Settled::Removed)
+        Ok(Popped::Removed)
     }
 
     /// Passes the first message to its `#[refused]` function. A failure changes nothing.
@@ -198,11 +202,12 @@ impl Pair {
         let done = self.done.number;
         let last = receipt.last.number;
         let forced = self.forced;
-        // The receiver has not confirmed the messages that were removed without it.
+        // From the number `forced` on, an operator has removed messages without asking the receiver. 0 means none.
         let confirmed = if forced > 0 { forced - 1 } else { done };
         let cause = if last < confirmed {
             "the receiver was restored from an older backup"
         } else if last > done + self.waiting || receipt.settled > confirmed {
+            // The receiver has taken messages that the sender has not sent, or saw it confirm more than it now has.
             "the sender was restored from an older backup"
         } else if forced > 0 {
             "the receiver is back"
@@ -233,13 +238,13 @@ pub(crate) fn send<M: Module>(
 ) -> Result<()> {
     let hash = key.map_or(0, place::hash);
     let unrouted = Pair::load(cx, service, UNROUTED)?;
-    // A message must not overtake those that are not routed yet.
-    let mut pair = if unrouted.count > 0 && unrouted.waiting == 0 {
-        Pair::load(cx, service, hash % unrouted.count + 1)?
-    } else {
-        unrouted
-    };
-    // A full outbox could never drain if its refusals had to wait for room.
+    // `count` is the number of the service's partitions, or 0 while it is unknown. Even if it is known, the message
+    // must not overtake those that are not routed yet.
+    let can_route = unrouted.count > 0 && unrouted.waiting == 0;
+    let mut pair =
+        if can_route { Pair::load(cx, service, hash % unrouted.count + 1)? } else { unrouted };
+    // A `#[refused]` function may exceed the capacity. If it failed here, its message would stay, and the outbox could
+    // never drain.
     if pair.waiting >= capacity && !cx.is_handling_refusal {
         let text = format!("the outbox is full: {} messages wait for {service}", pair.waiting);
         return Err(Error::reserved(Error::OUTBOX_FULL, text));
@@ -262,13 +267,14 @@ pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
     let mut messages = Vec::new();
     let mut bytes = 0;
     for offset in 0..pair.waiting.min(limit) {
-        let Queued { name, mark, time, .. } = pair.queued(cx, offset)?;
+        let Queued { name, mark, time, .. } = pair.message_at(cx, offset)?;
         // A migration may have deleted the body.
         let body: Box<RawValue> = match records::get(cx, &pair.body_key(&name, offset))? {
             Some(body) => body,
-            // No handler of the receiver gets this message, so `null` will do.
+            // An operator has skipped or returned this message, so no handler gets it, and `null` will do.
             None if offset < skipped_or_returned => Box::default(),
             None if offset == 0 => return Err(pair.missing(offset)),
+            // End the batch before this message. Once it is the first one, the query fails.
             None => break,
         };
         bytes += body.get().len();
@@ -291,12 +297,13 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
         return Err(wrong_state(format!("a service has 1 to {PARTITIONS_MAX} partitions")));
     }
     if unrouted.count != count && has_routed_messages(cx, service)? {
-        // Without a count, new messages stay unrouted, so that the other pairs can drain.
+        // The number has changed while messages wait under the old one. With the count 0, new messages stay unrouted,
+        // so that those pairs can drain.
         unrouted.count = 0;
         unrouted.stopped = Some(format!(
             "{service} now has {count} partitions, but messages still wait for its former ones"
         ));
-        return unrouted.finish(cx);
+        return unrouted.save_with_since(cx);
     }
     place::rely_on(cx)?;
     unrouted.count = count;
@@ -305,7 +312,7 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
     let limit = u64::from(route.limit.min(BATCH_MESSAGES_MAX));
     let mut bytes = 0;
     for moved in 0..unrouted.waiting.min(limit) {
-        let message = unrouted.queued(cx, 0)?;
+        let message = unrouted.message_at(cx, 0)?;
         let body = match cx.store().get(&unrouted.body_key(&message.name, 0))? {
             Some(body) if bytes < BATCH_BYTES => body,
             None if moved == 0 => return Err(unrouted.missing(0)),
@@ -318,7 +325,7 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
         let is_refused = false;
         unrouted.pop(cx, &message, is_refused)?;
     }
-    unrouted.finish(cx)
+    unrouted.save_with_since(cx)
 }
 
 /// Returns true if messages wait for any real partition of `service`.
@@ -338,27 +345,27 @@ pub(super) fn acknowledge<M: Module>(
     report: Acknowledgement,
 ) -> Result<Pair> {
     let mut pair = Pair::load(cx, &report.service, report.partition)?;
-    // The relay read `after` before it called the receiver. If the pair has moved since, the report
-    // is late. Otherwise, a receipt that does not match shows a real disagreement.
+    // If the pair has moved since the relay read its batch, the receipt may be out of date, so ignore it. From here on,
+    // a receipt that does not match is a real disagreement.
     if report.after != pair.done {
         return Ok(pair);
     }
     let Some(receipt) = report.receipt else {
         pair.stopped = report.stopped.map(shortened);
-        return pair.finish(cx);
+        return pair.save_with_since(cx);
     };
 
-    let mark_at = |offset| pair.queued(cx, offset).ok().map(|message| message.mark);
+    let mark_at = |offset| pair.message_at(cx, offset).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // If only the refusals differ, `resume` must continue at the same message number. Waiting
-        // messages that the receiver has taken would otherwise be delivered again.
+        // `resume` will continue from `found`. If the two sides differ only in their refusals, it keeps the sender's
+        // number. Otherwise the waiting messages that the receiver has taken would get new numbers, and run twice.
         let same_number = receipt.position_at(&pair.done, mark_at);
         pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));
-        return pair.finish(cx);
+        return pair.save_with_since(cx);
     };
 
-    // The two sides agree.
+    // The two sides agree. That ends a stop that came from a disagreement, or any stop if nothing waits.
     pair.forced = 0;
     let had_disagreed = pair.found.take().is_some();
     if had_disagreed || pair.waiting == 0 {
@@ -369,15 +376,15 @@ pub(super) fn acknowledge<M: Module>(
         let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
         let error =
             refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
-        if pair.settle(cx, handlers, error)? == Settled::PairStopped {
+        if pair.pop_or_stop(cx, handlers, error)? == Popped::PairStopped {
             break;
         }
     }
-    // The receiver's reason is about the message after its last one.
+    // The receiver's reason for a stop is about the message after its receipt, so it applies only once that is first.
     if pair.done == receipt.last && report.stopped.is_some() {
         pair.stopped = report.stopped.map(shortened);
     }
-    pair.finish(cx)
+    pair.save_with_since(cx)
 }
 
 /// Runs `quorate.skip` or `quorate.return` for the messages at the head of a pair.
@@ -396,7 +403,7 @@ pub(super) fn give_up<M: Module>(
     if count > pair.waiting {
         return Err(wrong_state(format!("this pair has no message {}", order.up_to)));
     }
-    // A receiver that is gone does not answer, so its pair is never marked as stopped.
+    // `without_receiver` needs no stop, because a receiver that does not answer leaves the pair running.
     if pair.stopped.is_none() && !order.without_receiver {
         return Err(wrong_state("this pair is not stopped".to_owned()));
     }
@@ -408,22 +415,23 @@ pub(super) fn give_up<M: Module>(
             Verdict::Skip => pair.skip = pair.skip.max(count),
             Verdict::Return => pair.give_back = pair.give_back.max(count),
         }
-        return pair.finish(cx);
+        return pair.save_with_since(cx);
     }
 
+    // No receiver has seen these messages, or the operator accepts that risk. So remove them here.
     for _ in 0..count.min(BATCH_MESSAGES_MAX.into()) {
         let refusal = match verdict {
             Verdict::Skip => None,
             Verdict::Return => Some(returned()),
         };
-        if pair.settle(cx, handlers, refusal)? == Settled::PairStopped {
+        if pair.pop_or_stop(cx, handlers, refusal)? == Popped::PairStopped {
             break;
         }
         if pair.forced == 0 && pair.partition != UNROUTED {
             pair.forced = pair.done.number;
         }
     }
-    pair.finish(cx)
+    pair.save_with_since(cx)
 }
 
 /// Runs `quorate.resume`: ends a disagreement by adopting the receiver's position.
@@ -435,7 +443,7 @@ pub(super) fn resume<M: Module>(cx: &mut Context<'_, M>, to: &Peer) -> Result<Pa
     pair.done = found;
     pair.stopped = None;
     pair.forced = 0;
-    pair.finish(cx)
+    pair.save_with_since(cx)
 }
 
 fn wrong_state(text: String) -> Error {

@@ -1,13 +1,17 @@
 //! The reserved commands and queries, and their results (docs/internals/module-abi.md, "Messages").
 //!
+//! A *relay*, a separate process, carries messages between clusters with these calls. The library handles them itself.
+//!
+//! - A *place* says which partition of which service a cluster is, such as `bank 2 of 4`.
 //! - A *pair* is one sending and one receiving partition. Its messages are numbered from 1, and
 //!   arrive in order. The sender keeps a [`Pair`] record, and the receiver a [`Receipt`].
+//! - The receiver has *taken* a message once it has dealt with it, whether it has accepted or refused it.
 //! - A *refusal* is an error from the receiver's handler. It goes back to the sender, and the pair
 //!   continues with the next message.
 //! - A pair is *stopped* if its next message cannot be delivered at all, for example because the
 //!   receiver has no handler for it. The relay keeps trying, and an operator can intervene.
 //! - A *mark* is a random id of a message. With the marks, the two sides notice that one of them
-//!   was restored from a backup.
+//!   was restored from a backup. They then *disagree*, and nothing moves until an operator resumes the pair.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -74,14 +78,16 @@ pub struct Peer {
     pub partition: u32,
 }
 
-/// A position in the sequence of a pair's messages, with checksums of the history before it.
+/// A position in the sequence of a pair's messages. Two sides with the same `number` compare `mark` and `refused`, to
+/// check that they also have the same history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The number of the last message before this position.
     pub number: u64,
     /// The random mark of that message. A restored sender repeats numbers, but not marks.
     pub mark: String,
-    /// The wrapping sum of the numbers of all refused messages. A restored receiver may refuse others.
+    /// A checksum of the refusals so far: the wrapping sum of their message numbers. A restored receiver may refuse
+    /// different messages.
     pub refused: u32,
 }
 
@@ -105,13 +111,14 @@ pub struct Pair {
     pub partition: u32,
     /// In [`UNROUTED`], the number of partitions of the service once it is known. Otherwise 0.
     pub count: u32,
-    /// The slot of the first waiting message. Slots are consecutive numbers in the stored keys.
+    /// The slot of the first waiting message. Slots are consecutive numbers in the stored keys. Unlike the numbers of
+    /// the messages, they stay the same when the pair is resumed.
     pub first: u64,
     /// The number of waiting messages.
     pub waiting: u64,
     /// When the oldest waiting message was sent, in microseconds since 1970. 0 if none waits.
     pub since: u64,
-    /// The waiting messages follow this position.
+    /// The position after the last message that has left the queue. The waiting messages follow it.
     pub done: Position,
     /// An operator has skipped this many messages at the head of the queue.
     pub skip: u64,
@@ -124,7 +131,7 @@ pub struct Pair {
     pub forced: u64,
     /// The reason why the pair is stopped.
     pub stopped: Option<String>,
-    /// Set while the two sides disagree: the position from which the receiver would continue.
+    /// Set while the two sides disagree: the receiver's position, which [`Command::Resume`] makes the new `done`.
     pub found: Option<Position>,
 }
 
@@ -168,8 +175,8 @@ impl Receipt {
         Some(self.last.number - after.number)
     }
 
-    /// Reconstructs the receiver's position at the message number of `after`. The result differs
-    /// from `after` if the two sides know of different refusals.
+    /// Winds the receipt back, and returns the position that the receiver had at the message number of `after`. The
+    /// result differs from `after` if the two sides know of different refusals. `mark_at` is as for `taken_after`.
     ///
     /// Returns `None` if the receiver is behind `after`, has taken different messages since, or has
     /// already forgotten refusals that came after it.
@@ -179,10 +186,12 @@ impl Receipt {
         mark_at: impl FnOnce(u64) -> Option<String>,
     ) -> Option<Position> {
         let taken = self.last.number.checked_sub(after.number)?;
+        // The mark that the sender has for the receiver's last message.
         let senders_mark = if taken == 0 { after.mark.clone() } else { mark_at(taken - 1)? };
         if self.settled > after.number || senders_mark != self.last.mark {
             return None;
         }
+        // Take the later refusals out of the checksum.
         let mut refused = self.last.refused;
         for refusal in &self.refusals {
             if refusal.number > after.number {
@@ -289,7 +298,7 @@ pub struct Acknowledgement {
     pub after: Position,
     /// Maximum number of messages to remove.
     pub limit: u32,
-    /// `None` if the round has failed.
+    /// The receiver's receipt. `None` if the relay has none, and only sets or clears `stopped`.
     pub receipt: Option<Receipt>,
     /// The reason why the receiver or the relay cannot continue.
     pub stopped: Option<String>,

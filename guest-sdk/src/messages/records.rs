@@ -1,5 +1,6 @@
-//! Reads and writes the records that the library itself keeps for messages: pairs, queue entries
-//! and receipts. Each is a JSON value in the module's data, under a key that begins with `quorate.`.
+//! Reads and writes the records that the library itself keeps for messages between clusters: the waiting messages,
+//! and the progress of each sender and receiver (`Pair` and `Receipt` in `protocol.rs`). Each record is a JSON value
+//! in the module's data, under a key that begins with `quorate.`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,8 @@ use crate::place::{PARTITIONS_MAX, is_name};
 const SCAN_ENTRIES: u32 = 1000;
 const SCAN_BYTES: usize = 32 << 10;
 
-/// Returns the stored key of the record about a partition, in the collection `name`.
+/// Returns the stored key of the record about a partition, in the collection `name`. The partition number fits
+/// into one byte, because it is at most [`PARTITIONS_MAX`].
 pub(super) fn key(name: &str, service: &str, partition: u32) -> Vec<u8> {
     [name.as_bytes(), &[0], service.as_bytes(), &[0, partition as u8]].concat()
 }
@@ -58,6 +60,7 @@ pub(super) fn all<T: DeserializeOwned>(
     loop {
         let entries = cx.store().scan(&start, &end, Order::Ascending, SCAN_ENTRIES, SCAN_BYTES)?;
         let Some((last_key, _)) = entries.last() else { return Ok(records) };
+        // The smallest key after the last one.
         start = [&last_key[..], &[0]].concat();
         for (_, json) in &entries {
             records.push(trim(decode(json)?));

@@ -11,9 +11,11 @@
 //! 2. Deliver the batch to the receiver.
 //! 3. Acknowledge it at the sender, with the receiver's receipt.
 //!
-//! For messages that are still [`UNROUTED`], step 2 checks the place of the receiver, and step 3
-//! tells the sender how many partitions it has. After a trap, a step is repeated with half as many
-//! messages. Any other failure ends the round by storing its reason at the sender.
+//! Messages are [`UNROUTED`] until the sender knows how many partitions the receiving service has. For them, step 2
+//! checks the receiver's *place*, such as `bank 2 of 4`, and step 3 tells the sender the number.
+//!
+//! After a trap, a step is repeated with half as many messages. Any other failure *stops* the pair: the round ends by
+//! storing the reason at the sender, where operators see it. Later rounds keep trying.
 //!
 //! Any request may be lost, late or repeated, and several relays may serve the same pair. Queries
 //! must be linearizable.
@@ -101,20 +103,21 @@ pub enum Step {
     Failed(String),
 }
 
-/// Carries the messages of one pair. Keep it between rounds: it learns how many messages fit into the fuel.
+/// Carries the messages of one pair. Keep it between rounds: it learns how many messages one call of the
+/// module can handle before it runs out of fuel.
 #[derive(Debug)]
 pub struct Courier {
     id: PairId,
     /// The number of partitions of the receiving service, or 0 if the relay does not know it.
-    count: u32,
-    /// The partition that was last asked for its place. They take turns, because one may be down.
+    receiver_count: u32,
+    /// The partition that was last asked for its place, or 0. The partitions take turns, because one may be down.
     last_asked: u32,
     /// Maximum number of messages to read, deliver or route in one request.
     batch_limit: u32,
     /// Maximum number of messages that the sender removes in one request.
     acknowledge_limit: u32,
-    /// [`Pair::done`] at the start of the round.
-    after: Position,
+    /// The sender's position, [`Pair::done`], at the start of the round.
+    start_position: Position,
     waits_for: Awaited,
 }
 
@@ -143,11 +146,11 @@ impl Courier {
     pub fn new(id: PairId, count: u32) -> Self {
         Self {
             id,
-            count,
+            receiver_count: count,
             last_asked: 0,
             batch_limit: BATCH_MESSAGES_MAX,
             acknowledge_limit: BATCH_MESSAGES_MAX,
-            after: Position::default(),
+            start_position: Position::default(),
             waits_for: Awaited::Batch,
         }
     }
@@ -164,7 +167,9 @@ impl Courier {
     pub fn next(&mut self, outcome: Outcome) -> Step {
         match std::mem::replace(&mut self.waits_for, Awaited::Batch) {
             Awaited::Batch => self.on_batch(outcome),
-            Awaited::PairWithoutMessages { reason } => self.on_pair(outcome, reason),
+            Awaited::PairWithoutMessages { reason } => {
+                self.on_pair_without_messages(outcome, reason)
+            }
             Awaited::Place => self.on_place(outcome),
             Awaited::Routed => self.on_routed(outcome),
             Awaited::Delivered(delivery) => self.on_delivered(outcome, delivery),
@@ -187,10 +192,10 @@ impl Courier {
         Step::Send(self.batch_query(0))
     }
 
-    fn on_pair(&mut self, outcome: Outcome, reason: String) -> Step {
+    fn on_pair_without_messages(&mut self, outcome: Outcome, reason: String) -> Step {
         match decode::<Batch>(outcome) {
             Ok(batch) => {
-                self.after = batch.pair.done;
+                self.start_position = batch.pair.done;
                 self.stop(reason)
             }
             Err(why) => Step::Failed(why),
@@ -198,7 +203,7 @@ impl Courier {
     }
 
     fn on_place(&mut self, outcome: Outcome) -> Step {
-        let expected = self.receiver(self.last_asked);
+        let expected = self.receiver_place(self.last_asked);
         let found = decode::<Option<Place>>(outcome);
         match found.and_then(|found| expected.check(found.as_ref())) {
             Ok(()) => self.route(),
@@ -234,7 +239,7 @@ impl Courier {
             return self.deliver(delivery);
         }
         let to = &delivery.to;
-        let number = self.after.number + 1;
+        let number = self.start_position.number + 1;
         let reason = match &delivery.messages[..] {
             [only] if is_trap => format!("{to} traps at message {number} ({}): {why}", only.name),
             _ => format!("{to} takes no messages: {why}"),
@@ -251,7 +256,7 @@ impl Courier {
         if is_trap && halve(&mut self.acknowledge_limit) {
             return self.acknowledge(delivered);
         }
-        let number = self.after.number + 1;
+        let number = self.start_position.number + 1;
         self.stop(format!("the sender cannot process the result of message {number}: {why}"))
     }
 
@@ -267,31 +272,35 @@ impl Courier {
         Request::query(&self.id.from, &Query::Batch(BatchQuery { service, partition, limit }))
     }
 
-    /// Decides what to do with a batch that was read from the sender.
+    /// Decides what follows the reading of a batch: the end of the round, a stop, routing, or a delivery.
     fn carry(&mut self, batch: Batch) -> Step {
         let Batch { place, pair, messages } = batch;
-        self.after = pair.done.clone();
-        let is_receiver_unknown = self.count == 0 || pair.partition > self.count;
+        self.start_position = pair.done.clone();
+        let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
-            if is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none() {
-                // The receiver is gone, and nothing waits for it. A stop that comes from a
-                // disagreement stays, because this relay's list of services may be out of date.
+            // A stop for a receiver that is gone can end once nothing waits for it. But a stop from a disagreement
+            // (`found`) stays, because this relay's list of services may be out of date.
+            let is_stop_obsolete =
+                is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none();
+            if is_stop_obsolete {
                 return self.clear_reason();
             }
-            let sender_knows_count =
-                pair.partition == UNROUTED && pair.count == self.count && pair.stopped.is_none();
+            let sender_knows_count = pair.partition == UNROUTED
+                && pair.count == self.receiver_count
+                && pair.stopped.is_none();
             if is_receiver_unknown || sender_knows_count {
                 return self.done(pair);
             }
-            // The round continues without messages, to compare the two sides.
+            // Otherwise continue without messages: an empty delivery compares the two sides, and an empty routing
+            // updates the number of partitions.
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
             return self.stop(format!("the relay has the wrong place for the sender: {why}"));
         }
         if is_receiver_unknown {
             let service = self.id.receiver();
-            let reason = match self.count {
+            let reason = match self.receiver_count {
                 0 => format!("the relay knows no service {service}"),
                 count => format!("the relay knows only {count} partitions of {service}"),
             };
@@ -306,7 +315,7 @@ impl Courier {
         let service = if pair.service == OWN_SERVICE { pair.service } else { service };
         self.deliver(Delivery {
             from: Peer { service, partition },
-            to: self.receiver(pair.partition),
+            to: self.receiver_place(pair.partition),
             after: pair.done,
             skip: pair.skip,
             give_back: pair.give_back,
@@ -316,14 +325,15 @@ impl Courier {
 
     /// Asks a partition of the receiver for its place, which confirms the number of partitions.
     fn ask_for_place(&mut self) -> Step {
-        self.last_asked = self.last_asked % self.count + 1;
+        // The next partition, and after the last one the first.
+        self.last_asked = self.last_asked % self.receiver_count + 1;
         self.waits_for = Awaited::Place;
-        Step::Send(Request::query(&self.receiver(self.last_asked), &Query::Place(())))
+        Step::Send(Request::query(&self.receiver_place(self.last_asked), &Query::Place(())))
     }
 
     fn route(&mut self) -> Step {
         let service = self.id.to.service.clone();
-        let route = Route { service, count: self.count, limit: self.batch_limit };
+        let route = Route { service, count: self.receiver_count, limit: self.batch_limit };
         self.waits_for = Awaited::Routed;
         Step::Send(Request::command(&self.id.from, &Command::Route(route)))
     }
@@ -352,11 +362,12 @@ impl Courier {
         self.report(None, None)
     }
 
+    /// Sends [`Command::Acknowledge`] to the sender. The caller sets `waits_for`.
     fn report(&self, receipt: Option<Receipt>, stopped: Option<String>) -> Step {
         let report = Acknowledgement {
             service: self.id.to.service.clone(),
             partition: self.id.to.partition,
-            after: self.after.clone(),
+            after: self.start_position.clone(),
             limit: self.acknowledge_limit,
             receipt,
             stopped,
@@ -376,16 +387,16 @@ impl Courier {
 
     /// Returns the number of messages that have left the pair since the start of the round.
     fn carried(&self, pair: &Pair) -> u64 {
-        pair.done.number.saturating_sub(self.after.number)
+        pair.done.number.saturating_sub(self.start_position.number)
     }
 
-    fn receiver(&self, partition: u32) -> Place {
-        Place { service: self.id.receiver().to_owned(), partition, count: self.count }
+    fn receiver_place(&self, partition: u32) -> Place {
+        Place { service: self.id.receiver().to_owned(), partition, count: self.receiver_count }
     }
 }
 
-/// Returns the pairs that need a round: those that wait or are stopped, and those whose two sides differ. So a restore
-/// is noticed even if nothing waits.
+/// Returns the pairs that need a round: those with waiting messages, a stop or an outdated number of partitions, and
+/// those whose two sides differ. So a restore is noticed even if nothing waits.
 ///
 /// The maps have the answers to [`Query::Outbox`] and [`Query::Inbox`]. Leave out the clusters that gave none.
 pub fn to_check(
@@ -408,7 +419,7 @@ pub fn to_check(
             }
         }
     }
-    // Only the receivers know the remaining pairs, so their senders were restored.
+    // The loop has removed the pairs that their senders know. A sender that lacks one of the others was restored.
     ids.extend(received.into_keys());
     ids
 }
@@ -447,7 +458,8 @@ fn halve(limit: &mut u32) -> bool {
     can_shrink
 }
 
-/// Raises a limit that was reached. It grows slowly, because a batch that exhausts the fuel delays all other commands.
+/// Raises a limit by about a sixteenth, if a request has `used` all of it. It grows slowly, because a batch that
+/// exhausts the fuel delays all other commands.
 fn grow(limit: &mut u32, used: u64) {
     if used >= u64::from(*limit) {
         *limit = (*limit + *limit / 16 + 1).min(BATCH_MESSAGES_MAX);

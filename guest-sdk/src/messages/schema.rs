@@ -14,8 +14,8 @@ pub(crate) struct MessageSchemas {
     pub(crate) outboxes: Value,
 }
 
-/// The generators are named from a client's view: `sent` describes what the module reads, and
-/// `received` what it writes.
+/// Describes the handlers and the outboxes. The generators are named from a client's view: `sent` describes what the
+/// module reads, and `received` what it writes.
 pub(crate) fn parts<M>(
     module: &Messaging<M>,
     sent: &mut SchemaGenerator,
@@ -25,6 +25,7 @@ pub(crate) fn parts<M>(
     let mut outboxes = json!({});
     for handler in module.handlers {
         let mut schema = message(&handler.message, sent);
+        // The services that may send this message.
         schema["x-from"] = handler.from.into();
         if !handler.description.is_empty() {
             schema["description"] = handler.description.into();
@@ -32,6 +33,7 @@ pub(crate) fn parts<M>(
         messages[handler.message.name] = schema;
     }
     for outbox in module.outboxes {
+        // The name of an outbox is `SERVICE/MESSAGE`.
         let (service, name) = outbox.message.name.split_once('/').unwrap_or_default();
         outboxes[service][name] = message(&outbox.message, received);
     }
@@ -40,8 +42,10 @@ pub(crate) fn parts<M>(
 
 fn message(message: &MessageType, generator: &mut SchemaGenerator) -> Value {
     let mut schema = (message.ty.schema)(generator);
+    // The schema of any value is `true`, which cannot hold a keyword.
     schema.ensure_object();
     if let Some(path) = message.key {
+        // `x-key` is the path to the partition key, as a list of field names.
         let field_names = path.split('.').filter(|name| !name.is_empty());
         schema.insert("x-key".to_owned(), field_names.collect());
     }

@@ -19,8 +19,8 @@ use crate::wire::Returned;
 /// because module versions exchange it in the encoding of keys.
 pub(super) type IndexDescription = (String, String, bool);
 
-/// Describes a staged index that is still being filled. No table has an empty name, so even older
-/// libraries do not mistake it for a complete index.
+/// Describes a *staged* index, which is filled in the background, while it is still incomplete. No table has an empty
+/// name, so even older libraries do not mistake this description for a complete index.
 pub(super) fn unfinished(index: &str) -> IndexDescription {
     (String::new(), index.to_owned(), false)
 }
@@ -72,6 +72,7 @@ pub(crate) fn prepare<M: Module>(
 ) -> Result<Returned> {
     let indexes = std::iter::from_fn(|| IndexDescription::decode(&mut description));
     let previous = PreviousIndexes(indexes.collect());
+    // The cursor of the first step is empty.
     let first = u32::decode(&mut cursor).unwrap_or(0);
     let mut budget = Budget::STEP;
     for (position, collection) in (0_u32..).zip(M::COLLECTIONS).skip(first as usize) {
@@ -91,6 +92,7 @@ pub(crate) fn prepare<M: Module>(
         return Ok(Returned::Response(Vec::new()));
     }
     // The byte 1 asks the host to compare its sessions with those in the data (`session_hooks.rs`).
+    // The smallest session id in the data follows.
     let first_session = session_after(cx, SessionId::from_bytes([0; 16]))?;
     Ok(Returned::Response([&[1], &*first_session].concat()))
 }

@@ -2,6 +2,9 @@
 //!
 //! The host drops the writes of an operation only if the module returns the error. A module may also
 //! handle the error and go on, so a collection must not leave half a change behind.
+//!
+//! The *effects* of an operation are the requests that it sends, the timers that it sets or cancels, and the sessions
+//! that it closes.
 
 use std::cell::RefCell;
 
@@ -12,7 +15,10 @@ use crate::module::Module;
 use crate::session::SessionId;
 use crate::store::{check_key, check_value};
 
-/// Checked writes that have not happened yet. `None` deletes the key.
+/// Approximate size of one batch of keys that a range deletion reads.
+const SCAN_BYTES: usize = 256 << 10;
+
+/// Writes that are within the size limits, and wait for [`Writes::apply`], which cannot fail. `None` deletes the key.
 #[derive(Default)]
 pub(super) struct Writes(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
@@ -43,13 +49,13 @@ impl Writes {
 
 /// Runs `change`, and undoes its writes and effects if it fails.
 ///
-/// Each write costs an additional read. So this is only for a change that reads its own writes or calls
-/// the module. Others use [`Writes`].
+/// Each write costs an additional read. So use this only for a change that reads its own writes, or calls
+/// the module. Any other change can collect its writes in [`Writes`], and apply them at the end.
 pub(crate) fn atomically<M: Module, T>(
     cx: &mut Context<'_, M>,
     change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
 ) -> Result<T> {
-    let (result, undo, effects) = record(cx, change);
+    let (result, undo, effects) = run_with_journal(cx, change);
     if result.is_err() {
         undo.apply(cx);
     } else {
@@ -64,13 +70,13 @@ pub(crate) fn without_changes<M: Module>(
     cx: &mut Context<'_, M>,
     change: impl FnOnce(&mut Context<'_, M>) -> Result<()>,
 ) -> Result<()> {
-    let (result, undo, _) = record(cx, change);
+    let (result, undo, _) = run_with_journal(cx, change);
     undo.apply(cx);
     result
 }
 
 /// Returns the result of `change`, the writes that undo it, and its effects, which are not emitted yet.
-fn record<M: Module, T>(
+fn run_with_journal<M: Module, T>(
     cx: &mut Context<'_, M>,
     change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
 ) -> (Result<T>, Writes, Vec<Vec<u8>>) {
@@ -110,11 +116,12 @@ impl Host for Journal<'_> {
         self.host.delete(key);
     }
 
+    /// Deletes the keys one by one, so that each old value is remembered.
     fn delete_range(&self, range: KeyRange<'_>, limit: u32) -> u32 {
         let limit = limit.min(SCAN_KEYS_MAX);
         let mut deleted = 0;
         while deleted < limit {
-            let keys = self.scan(range, Order::Ascending, Parts::Keys, limit - deleted, 256 << 10);
+            let keys = self.scan(range, Order::Ascending, Parts::Keys, limit - deleted, SCAN_BYTES);
             if keys.is_empty() {
                 break;
             }

@@ -1,4 +1,5 @@
-//! Limits for work that continues in another operation.
+//! Splits long work, such as a migration or the filling of an index, into steps. Each step is an operation of the log,
+//! and must stop before it runs out of *fuel*, the host's limit on instructions.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -7,8 +8,11 @@ use crate::module::Module;
 use crate::store::Name;
 use crate::store::cursor::{after, past};
 
-/// An entry costs as much fuel as this number of its bytes, roughly.
+/// The fixed cost of an entry: roughly as much fuel as decoding this many bytes.
 const ENTRY_BYTES: usize = 256;
+/// Limits of one scan in [`visit`].
+const SCAN_ENTRIES: u32 = 128;
+const SCAN_BYTES: usize = 16 << 10;
 
 /// The work that an operation may still do. Fuel is the real limit, but a module cannot read its fuel.
 /// So this counts the bytes that are decoded.
@@ -18,7 +22,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// For a step of a migration or preparation: at most 1024 entries.
+    /// For a step of a deployment, during which commands wait: at most 1024 entries.
     pub(super) const STEP: Self = Self::new(256 << 10);
 
     /// For a step while commands run, which they must hardly notice: at most 256 entries.
@@ -33,6 +37,7 @@ impl Budget {
         self.spend_exactly(ENTRY_BYTES + bytes);
     }
 
+    /// Counts bytes, without the fixed cost of an entry.
     pub(super) fn spend_exactly(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
@@ -54,7 +59,7 @@ pub(super) fn visit<M: Module>(
     let mut start = if name.strip(from).is_some() { from.to_vec() } else { name.prefix() };
     let end = past(name.prefix());
     while start < end {
-        let batch = cx.store().scan(&start, &end, Order::Ascending, 128, 16 << 10)?;
+        let batch = cx.store().scan(&start, &end, Order::Ascending, SCAN_ENTRIES, SCAN_BYTES)?;
         let Some((last, _)) = batch.last() else { break };
         start = after(last.clone());
         for (key, value) in batch {

@@ -1,7 +1,7 @@
 //! Checks that a new module can decode all stored data, before it is deployed
 //! (docs/internals/module-abi.md, "Check of the data").
 //!
-//! The host calls [`check_data`] again and again, each time from the key at which the last call has
+//! The host calls [`check_data`] repeatedly, each time from the key at which the previous call
 //! stopped. Each entry goes to the collection that owns it. Entries without an owner are reported, so
 //! that the host can warn of data that the new module would lose.
 
@@ -22,11 +22,16 @@ const CHECKED_BYTES: usize = 1 << 20;
 /// Maximum length of the name of an unknown collection, in bytes. The rest is cut off.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Decodes the stored entries from the key `start` on, until it reaches a limit. Returns the response of
-/// `quorate_check_data`.
+/// Decodes the stored entries from the key `start` on, until it reaches a limit.
 ///
-/// `is_prepared` is false if the module has not repaired its indexes for these entries yet
-/// (`activation.rs`). The indexes are then not checked.
+/// A deployment repairs the indexes of the new module (`activation.rs`). `is_prepared` says whether that has
+/// happened for these entries. Only then are the indexes checked too.
+///
+/// Returns the response of `quorate_check_data`, which has:
+///
+/// 1. the number of decoded entries, in four bytes,
+/// 2. the key at which to continue, after its length in four bytes,
+/// 3. the names of the unknown collections, with zero bytes between them.
 pub(crate) fn check_data<M: Module>(
     store: Store<'_>,
     start: &[u8],
@@ -42,18 +47,21 @@ pub(crate) fn check_data<M: Module>(
             break;
         }
         last_key = Some(key);
+        // A stored key begins with the name of its collection or index, and a zero byte.
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let mut collections = M::COLLECTIONS.iter();
+        // `check_entry` returns `None` for the entry of a different collection.
         let owned = collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?)));
         let Some((owner, decoded)) = owned else {
             let name = &name[..name.len().min(NAME_BYTES_MAX)];
+            // The keys are sorted, so a repeated name can only be the last one in the list.
             if !is_library_key::<M>(key) && unknown_names.last() != Some(&name) {
                 unknown_names.push(name);
             }
             continue;
         };
         if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) {
-            // The preparation will replace the entries of an index that do not fit.
+            // The deployment will replace the index entries that do not fit.
             continue;
         }
         decoded.map_err(|error| with_key(&error, key, &owner.stored()))?;
@@ -73,12 +81,14 @@ pub(crate) fn check_data<M: Module>(
     Ok([&decoded_count.to_le_bytes(), &key_length.to_le_bytes(), &*next_key, &names].concat())
 }
 
-/// Returns true for a stored key that belongs to this library, and to no collection.
+/// Returns true for a stored key that belongs to this library, and to no collection: a record of messages, of a
+/// table's background work, or of the duplicates in an index.
 pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
     is_own_key::<M>(key) || RECORDS.strip(key).is_some() || NOTES.strip(key).is_some()
 }
 
-/// Adds the key to an error: decoded if possible, and without the name of the collection.
+/// Adds the key to an error: decoded if possible, and without the name of the collection. The first of `types`
+/// describes the collection itself.
 fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
     let message = match (encoded, types.first().and_then(|types| types.row_text(key))) {

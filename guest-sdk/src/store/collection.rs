@@ -2,6 +2,8 @@
 //!
 //! The library calls each collection in [`Module::COLLECTIONS`] to check and prepare a deployment,
 //! and to report timers and sessions. Authors only write that list, so all methods are hidden.
+//!
+//! A deployment calls `prepare` of each collection, in as many steps as it needs, then `activate`, and then `start`.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -26,7 +28,7 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
-    /// Returns true if `handle` is this collection, or one of its indexes.
+    /// Returns true if `handle` identifies the constant of this collection, or of one of its indexes.
     #[doc(hidden)]
     fn declares(&self, handle: &Declaration) -> bool {
         self.declaration() == *handle
@@ -141,6 +143,7 @@ pub trait Collection<M: Module>: Sealed {
         Ok(false)
     }
 
+    /// Returns the collection if it is a `TypedJobs`, so that the reports of its workers can reach it.
     #[doc(hidden)]
     fn typed_jobs(&self) -> Option<&dyn JobsInterface<M>> {
         None

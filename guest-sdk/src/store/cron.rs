@@ -43,8 +43,13 @@ struct Period {
 impl Cron {
     /// Returns the first due time after the minute `after`.
     ///
-    /// If the clocks skip a matching time, it is due at the change. If they repeat one, it is due only
-    /// the first time. An expression for every hour has neither rule, and keeps its rhythm.
+    /// Take `30 2 * * *` on the days when the clocks change:
+    ///
+    /// - If they jump from 2:00 to 3:00, it is due at the moment of the jump.
+    /// - If they go back from 3:00 to 2:00, it is due only at the first 2:30.
+    ///
+    /// Neither rule applies to an expression that matches every hour, such as `30 * * * *`. It stays due
+    /// once an hour.
     pub fn next_minute(self, after: i64) -> i64 {
         let [_, hours, ..] = self.fields;
         let runs_every_hour = hours == EVERY_HOUR;
@@ -116,6 +121,7 @@ impl TimeZone {
 
     /// Returns true if the clocks showed the local time of `minute` once before, and were then put back.
     fn repeats_a_time(self, minute: i64) -> bool {
+        // If the clocks went back by an hour within the last day, the first hour after that change is the repeated one.
         let day_before = self.period(minute - DAY_MINUTES);
         let put_back_by = day_before.offset - self.period(minute).offset;
         put_back_by > 0 && minute - put_back_by < day_before.end

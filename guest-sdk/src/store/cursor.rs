@@ -14,7 +14,7 @@ const FIRST_BATCH_ENTRIES: u32 = 16;
 /// Maximum number of bytes in a batch, unless a single entry is larger.
 const BATCH_BYTES: usize = 16 << 10;
 
-/// A range `[start, end)` of stored keys.
+/// A range `[start, end)` of stored keys. An empty `end` means no upper bound.
 #[derive(Debug, Clone)]
 pub(super) struct Bounds {
     start: Vec<u8>,
@@ -37,7 +37,7 @@ impl Bounds {
         Self { start, end }
     }
 
-    /// Returns the range of the keys whose first field is in `bounds`.
+    /// For keys that are tuples: returns the range of the keys whose first field is in `bounds`.
     pub(super) fn of_prefixes<Q: EncodeKey>(name: Name, bounds: &impl RangeBounds<Q>) -> Self {
         let start = match bounds.start_bound() {
             Bound::Included(first) => name.key(first),
@@ -101,6 +101,7 @@ impl Bounds {
 
 /// Returns the smallest key greater than `key` that the store accepts.
 pub(super) fn after(mut key: Vec<u8>) -> Vec<u8> {
+    // Appending a byte would make the key too long.
     if key.len() == KEY_BYTES_MAX {
         return past(key);
     }
@@ -108,7 +109,7 @@ pub(super) fn after(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// Returns the smallest key greater than all keys with this prefix.
+/// Returns the smallest key greater than all keys with this prefix. It is empty if there is none.
 pub(super) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
     while let Some(last) = prefix.pop() {
         if last < 0xff {
@@ -146,7 +147,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Skips the entries up to the stored key `last`. A client can send any key, so the range never grows.
+    /// Skips the entries up to the stored key `last`. The key comes from a client, so it must never widen the range.
     pub(super) fn continue_after(&mut self, last: Vec<u8>) {
         let Bounds { start, end } = &mut self.bounds;
         match self.order {
@@ -164,6 +165,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Returns the next entry. Fetches another batch when the current one is used up.
     pub(super) fn next(&mut self) -> Result<Option<Entry>> {
         if let Some(entry) = self.batch.next() {
             return Ok(Some(entry));
@@ -171,7 +173,7 @@ impl<'a> Cursor<'a> {
         if self.ended {
             return Ok(None);
         }
-        // Only a batch with entries resets this. So the cursor also ends after an error.
+        // Assume that this is the end, until a scan returns entries. So the cursor also ends after an error.
         self.ended = true;
         let Bounds { start, end } = &self.bounds;
         check_key(start)?;

@@ -1,4 +1,4 @@
-//! Checks that a module lists each collection and index that it uses, under a name of its own.
+//! Checks that a module lists each collection and index that it uses, and that their names are distinct.
 //!
 //! An author declares a collection as a constant, its *handle*, and also adds it to a list by hand.
 //! If it is missing there, a deployment would not check its data. If two handles have the same name,
@@ -20,7 +20,8 @@ pub struct Declaration {
 }
 
 impl Declaration {
-    /// Each function between the author's code and this one needs `#[track_caller]`.
+    /// Records where the author has declared the handle. For that, each function between the author's code and
+    /// this one needs `#[track_caller]`.
     #[track_caller]
     pub(super) const fn new(name: &'static str) -> Self {
         let location = Location::caller();
@@ -38,6 +39,7 @@ impl PartialEq for Declaration {
 
 /// Continues the hash `start` with `text`, by FNV-1a.
 const fn hash(start: u64, text: &str) -> u64 {
+    // Spread the bits of `start`, which may be just a line and a column.
     let mut hash = start.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {
@@ -47,7 +49,7 @@ const fn hash(start: u64, text: &str) -> u64 {
     hash
 }
 
-/// Panics if `M` lacks a handle that it uses. A deployment would not check its data.
+/// Panics if `M` uses a handle that it does not list.
 pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
     let is_listed = M::COLLECTIONS.iter().any(|collection| collection.declares(handle));
     // A module may still read or clear a collection that it has dropped.
@@ -63,6 +65,7 @@ pub(crate) fn assert_name_listed<M: Module>(handle: &Declaration) {
     }
 }
 
+/// Panics for a handle that is not listed. The message depends on whether a listed one has the same name.
 #[cold]
 fn refuse_unlisted<M: Module>(name: &str) {
     let is_taken = M::COLLECTIONS.iter().any(|other| other.name() == name || other.has_index(name));
@@ -81,6 +84,7 @@ pub(crate) fn check_distinct<M: Module>() -> Result<(), String> {
             all.extend(collection.stored());
         }
     }
+    // Stored entries and timers have separate keys, so a map and timers may share a name.
     for (at, stored) in all.iter().enumerate() {
         let name = stored.name();
         for other in all[..at].iter().filter(|other| other.name() == name) {

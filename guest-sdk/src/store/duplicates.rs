@@ -6,7 +6,7 @@
 //! then finds all duplicates without a scan.
 //!
 //! An index entry has the key `INDEX 0 FIELD ROW_KEY`. Its note has the key
-//! `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value.
+//! `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value. Each `0` is a zero byte.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -18,6 +18,9 @@ use crate::store::{Name, Store};
 pub(super) const NOTES: Name = Name("quorate.duplicates");
 /// Maximum number of notes that are read to report duplicates.
 const READ_MAX: u32 = 10;
+/// Size limits of the scans for notes, and for two index entries.
+const NOTES_SCAN_BYTES: usize = 16 << 10;
+const ENTRIES_SCAN_BYTES: usize = 4 << 10;
 
 /// Returns the key of the note for the index entries that begin with `entry_prefix`, which is
 /// `INDEX 0 FIELD`. Returns `None` if that key would be too long to store.
@@ -65,13 +68,14 @@ pub(super) fn first_duplicates(store: Store<'_>, index: &str) -> Result<Vec<[Vec
 
 fn first_notes(store: Store<'_>, index: &str) -> Result<Vec<Entry>> {
     let prefix = prefix_of_notes(index);
-    store.scan(&prefix, &past(prefix.clone()), Order::Ascending, READ_MAX, 16 << 10)
+    store.scan(&prefix, &past(prefix.clone()), Order::Ascending, READ_MAX, NOTES_SCAN_BYTES)
 }
 
 /// Returns the keys of the first two index entries for a note, or `None` if there are fewer.
 fn first_two_entries(store: Store<'_>, note: &[u8]) -> Result<Option<[Vec<u8>; 2]>> {
     let prefix = NOTES.strip(note).unwrap_or_default();
-    let entries = store.scan(prefix, &past(prefix.to_vec()), Order::Ascending, 2, 4 << 10)?;
+    let entries =
+        store.scan(prefix, &past(prefix.to_vec()), Order::Ascending, 2, ENTRIES_SCAN_BYTES)?;
     let keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
     Ok(keys.try_into().ok())
 }

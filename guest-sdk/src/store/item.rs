@@ -60,7 +60,7 @@ impl<V, C> Item<V, C> {
         Self::declared(Declaration::new(name))
     }
 
-    /// Creates another view of a collection.
+    /// Creates a second handle for an existing collection, which may read it with a different type.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { declaration, types: PhantomData }
     }

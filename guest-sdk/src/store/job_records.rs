@@ -4,6 +4,10 @@
 //! All keys begin with the prefix of the collection. The totals are stored under the prefix alone.
 //! In all other keys, one byte for the kind of record comes next. Three kinds have no value, and serve
 //! as sorted indexes: [`WAITING`], [`FAILED`] and [`FREE`].
+//!
+//! A *worker* is a client session that runs jobs. A job needs a worker with a certain *capability*, such as
+//! `resize=v1`. A worker has a *slot* for each job that it takes at a time, and *loses* a job if it does not report in
+//! time. *Typed* jobs are those of `TypedJobs`, whose reports the library handles itself.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -28,6 +32,7 @@ const JOB_BYTES_MAX: usize = 128 << 10;
 const LOST_PER_SLOT_MAX: u32 = 3;
 
 // The kinds of records, and what follows the kind in their keys.
+
 /// A job, with its id.
 pub(super) const JOB: u8 = 0;
 /// A waiting job, with its capability and id.
@@ -36,7 +41,7 @@ const WAITING: u8 = 1;
 pub(super) const FAILED: u8 = 2;
 /// A worker, with its session.
 const WORKER: u8 = 3;
-/// A worker that can take another job, with one of its capabilities.
+/// A worker that can take another job. [`FreeKey`] has the rest of the key.
 const FREE: u8 = 4;
 /// The idempotency key of a typed job, with its id.
 pub(super) const KEY: u8 = 5;
@@ -46,6 +51,9 @@ pub(super) const RESULT: u8 = 6;
 /// The key of a [`FREE`] record: `((FREE, capability), (number of jobs, since), session)`. So the
 /// first worker with a capability is the least busy one, and gets the next job.
 type FreeKey = ((u8, String), (u32, Timestamp), SessionId);
+
+/// The key of a [`WAITING`] record: `((WAITING, capability), id)`.
+type WaitingKey = ((u8, String), u64);
 
 /// The reason why a job is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +90,7 @@ pub(super) struct Worker {
 
 impl JobTotals {
     /// Returns the counter for the jobs in this state.
-    fn of(&mut self, state: JobState) -> &mut u64 {
+    fn counter(&mut self, state: JobState) -> &mut u64 {
         match state {
             JobState::Waiting => &mut self.waiting,
             JobState::Pausing => &mut self.pausing,
@@ -114,14 +122,17 @@ impl Codec<JobTotals> for Numbers {
 }
 
 impl Worker {
+    /// Returns true if the worker may get another job.
     pub(super) fn is_free(&self) -> bool {
         self.jobs.len() < self.slots && self.lost < self.lost_max()
     }
 
+    /// Returns the value of `lost` at which the worker gets no more jobs.
     pub(super) fn lost_max(&self) -> u32 {
         LOST_PER_SLOT_MAX * self.slots as u32
     }
 
+    /// Removes a job from this worker.
     pub(super) fn leave(&mut self, job: u64, now: Timestamp) {
         self.jobs.retain(|other| *other != job);
         self.take_offer(job);
@@ -165,10 +176,12 @@ impl<J> JobRecords<J> {
         Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
+    /// Returns the capability of all workers of typed jobs, such as `work-on=charges`.
     pub(super) fn typed_capability(&self) -> String {
         format!("{WORK_ON}={}", self.name.0)
     }
 
+    /// Deletes the records with the data of a job. The caller updates the totals and the indexes.
     fn remove_job<M: Module>(&self, cx: &mut Context<'_, M>, id: u64) -> Result<()> {
         let kinds: &[u8] = if self.is_typed { &[JOB, KEY, RESULT] } else { &[JOB] };
         kinds.iter().try_for_each(|kind| cx.store_mut().delete(&self.name.key(&(*kind, id))))
@@ -192,7 +205,7 @@ impl<J> JobRecords<J> {
         Map::declared(self.declaration)
     }
 
-    fn waiting(&self) -> Map<((u8, String), u64), (), Raw> {
+    fn waiting(&self) -> Map<WaitingKey, (), Raw> {
         Map::declared(self.declaration)
     }
 
@@ -235,13 +248,14 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         state: JobState,
     ) -> Result<()> {
         let mut totals = self.totals(cx)?;
+        // Ids count the submitted jobs from 1.
         let is_new = job.id > totals.submitted;
         if is_new {
             totals.submitted = job.id;
         } else {
-            *totals.of(job.state) -= 1;
+            *totals.counter(job.state) -= 1;
         }
-        *totals.of(state) += 1;
+        *totals.counter(state) += 1;
         self.stored_totals().set(cx, &totals)?;
         job.state = state;
         let value = if is_new { self.encode_new(job)? } else { to_json(job)? };
@@ -263,6 +277,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         Ok(value)
     }
 
+    /// Deletes a job with its [`WAITING`] or [`FAILED`] record, and updates the totals.
     pub(super) fn delete<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -270,7 +285,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         removal: Removal,
     ) -> Result<()> {
         let mut totals = self.totals(cx)?;
-        *totals.of(job.state) -= 1;
+        *totals.counter(job.state) -= 1;
         if removal == Removal::Finished {
             totals.finished += 1;
         }
@@ -302,24 +317,45 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         cx: &ReadContext<'_>,
         capabilities: &[String],
     ) -> Result<Option<WaitingJob>> {
-        let mut oldest: Option<((u8, String), u64)> = None;
-        if !self.is_typed {
-            for capability in capabilities {
-                let first = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
-                let Some(((prefix, id), ())) = first.transpose()? else { continue };
-                if oldest.as_ref().is_none_or(|(_, oldest_id)| id <= *oldest_id) {
-                    oldest = Some((prefix, id));
-                }
-            }
-        } else if capabilities.contains(&self.typed_capability()) {
-            // Search all capabilities. The range must end before the next kind of record, whose keys
-            // have no string.
-            let start = ((WAITING, String::new()), 0_u64);
-            let end = ((WAITING, String::from(char::MAX)), 0_u64);
-            oldest = self.waiting().keys(cx, start..end).next().transpose()?;
-        }
+        let oldest = if self.is_typed {
+            self.first_typed_key(cx, capabilities)?
+        } else {
+            self.oldest_plain_key(cx, capabilities)?
+        };
         let Some(key @ (_, id)) = &oldest else { return Ok(None) };
         Ok(Some(WaitingJob { id: *id, index_key: self.name.key(key) }))
+    }
+
+    /// Compares the first waiting job of each capability, and returns the key with the smallest id.
+    fn oldest_plain_key(
+        &self,
+        cx: &ReadContext<'_>,
+        capabilities: &[String],
+    ) -> Result<Option<WaitingKey>> {
+        let mut oldest: Option<WaitingKey> = None;
+        for capability in capabilities {
+            let first = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
+            let Some(((prefix, id), ())) = first.transpose()? else { continue };
+            if oldest.as_ref().is_none_or(|(_, oldest_id)| id <= *oldest_id) {
+                oldest = Some((prefix, id));
+            }
+        }
+        Ok(oldest)
+    }
+
+    /// Returns the first waiting job, whichever capability it names, if `capabilities` are those of a typed worker.
+    fn first_typed_key(
+        &self,
+        cx: &ReadContext<'_>,
+        capabilities: &[String],
+    ) -> Result<Option<WaitingKey>> {
+        if !capabilities.contains(&self.typed_capability()) {
+            return Ok(None);
+        }
+        // The range needs an end, because the keys of the next kind of record cannot be decoded as a `WaitingKey`.
+        let start = ((WAITING, String::new()), 0_u64);
+        let end = ((WAITING, String::from(char::MAX)), 0_u64);
+        self.waiting().keys(cx, start..end).next().transpose()
     }
 
     /// Returns the free worker with the fewest jobs, other than the one that has the job.
@@ -371,6 +407,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         }
     }
 
+    /// Checks that a stored entry can be decoded. Returns `None` if it belongs to another collection. `TypedJobs`
+    /// checks the kinds [`KEY`] and [`RESULT`] itself.
     pub(super) fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         match self.name.strip(key)?.first() {
             None => self.name.check_entry::<(), JobTotals, Numbers>(key, value),

@@ -12,6 +12,9 @@
 //!
 //! A worker that *confirms* its jobs first gets each one as an *offer*, with a short timer. The attempt
 //! counts only from the confirmation on, so a dead worker uses up no attempts.
+//!
+//! A worker *reports* the success or failure of a job with a command. It *loses* the job if its lease expires first.
+//! `Worker::lost` counts such jobs since its last report, and at a limit the worker gets no more.
 
 use std::time::Duration;
 
@@ -31,14 +34,14 @@ use crate::store::job_records::{JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
 use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
 
-/// An operation moves jobs to or from a worker until they reach this size. A timer moves the rest.
+/// One operation moves jobs to or from a worker until their total size reaches this budget. A timer moves the rest.
 const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
 /// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
 const ASSIGN_TIMER: &[u8] = b"\0assign\0";
-/// A timer whose id has this flag restarts the timers of all jobs after that id. No job has such an
-/// id, so older releases ignore the timer.
-const RESTART: u64 = 1 << 63;
-/// Limits of one such timer.
+/// The timer with the key `RESTART_FLAG | id` restarts the timers of the jobs after `id`. Older releases take that key
+/// for the id of a job, find no such job, and ignore the timer.
+const RESTART_FLAG: u64 = 1 << 63;
+/// Maximum number and total size of the jobs that one such timer handles.
 const RESTARTED_JOBS: u32 = 500;
 const RESTARTED_BYTES: usize = 256 << 10;
 /// Maximum length of a capability with its value, in bytes.
@@ -75,6 +78,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         let seconds = match job.state {
             JobState::Running => job.lease_seconds.into(),
             JobState::Pausing => {
+                // 1 s, 2 s, 4 s and so on. The limit of 16 keeps the shift from overflowing.
                 let doublings = job.attempt.saturating_sub(1).min(16);
                 BACKOFF_SECONDS_MAX.min(1 << doublings)
             }
@@ -97,12 +101,18 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         [ASSIGN_TIMER, &self.records.name.prefix()].concat()
     }
 
+    /// Returns the worker of an [`ASSIGN_TIMER`] of this collection, and `None` for any other timer.
+    fn session_of_assign_timer(&self, timer: &Timer<'_>) -> Option<SessionId> {
+        let session = timer.key.strip_prefix(&*self.assign_timer_prefix())?;
+        session.try_into().ok().map(SessionId::from_bytes)
+    }
+
     /// Restarts all timers after a deployment. They may have fired in a version of the module without
     /// this collection, and their jobs would then be stuck.
     pub(super) fn activate(&mut self) -> Result<()> {
         let totals = self.records.totals(self.cx)?;
         if totals.running + totals.pausing > 0 {
-            self.set_timer(RESTART, Duration::ZERO);
+            self.set_timer(RESTART_FLAG, Duration::ZERO);
         }
         Ok(())
     }
@@ -119,7 +129,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
             last = Some(job.id);
         }
         if let Some(last) = last {
-            self.set_timer(RESTART | last, Duration::ZERO);
+            self.set_timer(RESTART_FLAG | last, Duration::ZERO);
         }
         Ok(())
     }
@@ -149,7 +159,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         })
     }
 
-    /// Gives jobs again to a worker that has missed an offer.
+    /// Gives jobs again to a worker that was too late to confirm an offer, and now says that it is ready.
     pub(super) fn resume(&mut self, session: SessionId) -> Result<()> {
         self.update_worker(session, |this, worker| {
             worker.lost = 0;
@@ -162,11 +172,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         let id = job.id;
         let failed = self.end_attempt(job, error, Retry::AfterBackoff)?;
         self.release(session, id)?;
-        self.report(failed)
+        self.tell_module(failed)
     }
 
-    /// Takes a job from the worker `session`, and leaves the call of the module to a timer. If that call
-    /// fails, the cluster repeats the timer.
+    /// Takes a job from the worker `session`, whose first report has failed in the module's `#[job_done]` or
+    /// `#[job_failed]` function. The job pauses, and its timer calls that function again, until it succeeds.
     pub(super) fn postpone(
         &mut self,
         session: SessionId,
@@ -180,6 +190,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.release(session, job.id)
     }
 
+    /// Deletes a job and its timer. If a worker has the job, it gets another one.
     pub(super) fn delete(&mut self, job: &Job<J>, removal: Removal) -> Result<()> {
         self.records.delete(self.cx, job, removal)?;
         if matches!(job.state, JobState::Pausing | JobState::Running) {
@@ -191,8 +202,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(())
     }
 
-    /// Adds a session as a worker. Returns false if it already is one, or has no capability. `confirms`
-    /// is true if the worker wants its jobs as offers.
+    /// Adds a session as a worker, and gives it waiting jobs. Returns false if it already is one, or has no capability.
+    /// `confirms` is true if the worker wants its jobs as offers.
     pub(super) fn begin(
         &mut self,
         session: SessionId,
@@ -232,7 +243,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         let mut budget = MOVED_AT_ONCE;
         while !worker.jobs.is_empty() {
             if budget.is_spent() {
-                // Without slots, the worker only keeps the list of the other jobs.
+                // Store the worker with its remaining jobs, for the next call. Without slots, it gets no new ones.
                 worker.slots = 0;
                 self.records.replace_worker(self.cx, None, Some(&worker))?;
                 return Ok(false);
@@ -247,12 +258,12 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 continue;
             }
             if reason == SessionEnd::ClosedByClient {
-                // The worker gave the job back on purpose, so this attempt does not count.
+                // The worker gave the job back on purpose. Add the attempt that `end_attempt` takes away.
                 job.attempts_left = job.attempts_left.saturating_add(1);
             }
             let failed =
                 self.end_attempt(job, "the session of the worker has ended", Retry::AtOnce)?;
-            self.report(failed)?;
+            self.tell_module(failed)?;
         }
         Ok(true)
     }
@@ -260,20 +271,20 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// Handles the end of a lease or a backoff, or continues the work of an earlier operation. Returns false if the
     /// timer belongs to another collection.
     pub(super) fn timer(&mut self, timer: &Timer<'_>) -> Result<bool> {
-        let session = timer.key.strip_prefix(&*self.assign_timer_prefix());
-        if let Some(id) = session.and_then(|id| id.try_into().ok()) {
-            self.update_worker(SessionId::from_bytes(id), Self::assign_waiting)?;
+        if let Some(session) = self.session_of_assign_timer(timer) {
+            self.update_worker(session, Self::assign_waiting)?;
             return Ok(true);
         }
         let Some(id) = self.timers().fired(self.cx, timer)? else { return Ok(false) };
-        if id & RESTART != 0 {
-            self.restart_timers(id & !RESTART)?;
+        if id & RESTART_FLAG != 0 {
+            self.restart_timers(id & !RESTART_FLAG)?;
         } else if let Some(mut job) = self.records.job(self.cx, id)? {
             match (job.state, job.worker) {
                 (JobState::Running, Some(session)) => self.end_lease(session, job)?,
+                // The last attempt has failed, and `postpone` has left it to this timer to tell the module.
                 (JobState::Pausing, _) if job.attempts_left == 0 => {
                     self.records.save(self.cx, &mut job, JobState::Failed)?;
-                    self.report(Some(FailedJob { collection: self.records.name.0, id }))?;
+                    self.tell_module(Some(FailedJob { collection: self.records.name.0, id }))?;
                 }
                 (JobState::Pausing, _) => self.assign_or_wait(job)?,
                 _ => {}
@@ -299,7 +310,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.delivery.send(self.cx, worker, job)
     }
 
-    /// Passes on a job that its worker has not begun, as if this worker had never had it.
+    /// Takes back an offer that was not confirmed, and passes the job on. The attempt does not count.
     fn withdraw(&mut self, mut job: Job<J>) -> Result<()> {
         self.timers().cancel(self.cx, &job.id);
         job.attempt -= 1;
@@ -313,6 +324,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             && let Some(waiting) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
         {
             if budget.is_spent() {
+                // Continue in another operation.
                 let key = [&*self.assign_timer_prefix(), &worker.session.to_bytes()].concat();
                 let now = self.cx.time();
                 self.cx.set_timer(key, now, b"");
@@ -335,14 +347,14 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         })
     }
 
-    /// Takes a job away from a worker that has not reported in time.
+    /// Takes a job away from a worker that has not confirmed its offer, or has not reported on it, in time.
     fn end_lease(&mut self, session: SessionId, job: Job<J>) -> Result<()> {
         let mut was_offer = false;
         self.update_worker(session, |Self { records, cx, .. }, worker| {
             was_offer = worker.take_offer(job.id);
             worker.leave(job.id, cx.time());
             if was_offer {
-                // The worker gets no more jobs until it reports.
+                // The worker may be dead. It gets no more jobs until it reports, or says that it is ready.
                 worker.lost = worker.lost_max();
                 return Ok(());
             }
@@ -362,11 +374,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         }
         let failed = self.end_attempt(job, "the worker did not report in time", Retry::AtOnce)?;
         self.update_worker(session, Self::assign_waiting)?;
-        self.report(failed)
+        self.tell_module(failed)
     }
 
     /// Counts a failed attempt, and schedules the next one. Returns the job if no attempt is left. The
-    /// caller must pass the result to [`Self::report`].
+    /// caller must pass the result to [`Self::tell_module`].
     fn end_attempt(
         &mut self,
         mut job: Job<J>,
@@ -392,9 +404,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(None)
     }
 
-    /// Calls the module for a failed job. The module may use this collection, so all workers must be
-    /// stored before.
-    fn report(&mut self, failed: Option<FailedJob>) -> Result<()> {
+    /// Calls [`Module::job_failed`] if a job has failed, and limits the number of failed jobs. The module may use this
+    /// collection, so the caller must have stored all workers.
+    fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
         M::job_failed(self.cx, failed)?;
         self.records.limit_failed(self.cx, FAILED_MAX)

@@ -38,8 +38,8 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// So a job may run more than once, although it is finished only once.
 ///
 /// A worker gets one job at a time, or as many as its capability `work-slots` says, up to 32. The next
-/// job goes to the worker with the fewest jobs. A worker that reports nothing gets no more jobs after it has
-/// lost three for each of its slots.
+/// job goes to the worker with the fewest jobs. A worker *loses* a job if it does not report in time. Once it has lost
+/// three for each of its slots, without a report in between, it gets no more.
 ///
 /// List the jobs in [`Module::COLLECTIONS`]. If your module also sends other requests, make an
 /// enum of them, and implement `From<Job<...>>` for it.
@@ -145,6 +145,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         let name = self.records.name;
         let prefix = name.key(&JOB);
         each_entry(cx, name, |cx, stored, value, budget| {
+            // The collection also stores workers, totals and indexes, which have no payload.
             if !stored.starts_with(&prefix) {
                 return Ok(());
             }
@@ -234,7 +235,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     /// Ends a job that the calling session has done, and returns it.
     ///
     /// # Errors
-    /// [`Error::NOT_ASSIGNED`] if the session does not have the job, perhaps not any more;
+    /// [`Error::NOT_ASSIGNED`] if the job is not, or no longer, assigned to the session;
     /// [`Error::NO_SESSION`].
     pub fn finish<M: Module<Request: From<Job<J>>>>(
         &self,
@@ -261,7 +262,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         atomically(cx, |cx| self.scheduler(cx).fail(session, job, error))
     }
 
-    /// Starts the lease of a job again, because the calling session is still busy with it.
+    /// Gives the calling session more time for a job: its lease, the time in which it must report, starts again.
     ///
     /// # Errors
     /// As [`Jobs::finish`].
@@ -313,6 +314,7 @@ where
     }
 
     fn stored(&self) -> Vec<Stored> {
+        // These types describe only the entries whose key begins with `JOB`.
         vec![Stored::new::<u64, Job<J>, Json>(self.records.name.0, "jobs").with_rows(JOB)]
     }
 
@@ -334,6 +336,7 @@ where
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
+        // Only workers of typed jobs can confirm a job before they begin it.
         let confirms = false;
         self.scheduler(cx).begin(session, capabilities, confirms)
     }

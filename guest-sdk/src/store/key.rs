@@ -1,4 +1,7 @@
-//! Encoding of keys as bytes with the same order.
+//! Encodes keys as bytes that sort in the same order as the keys themselves.
+//!
+//! `key_field("bool", decode)` normally just calls `decode`. During the check before a deployment, it also records the
+//! name of the type, so that the keys of two versions of a module can be compared (`stored.rs`).
 
 use crate::session::{SessionId, Timestamp};
 use crate::store::stored::key_field;
@@ -70,6 +73,7 @@ macro_rules! unsigned {
 
 unsigned!(u8, u16, u32, u64, u128);
 
+/// `MIN` has only the sign bit, so `^ MIN` flips that bit. Negative numbers then sort before the others.
 macro_rules! signed {
     ($($type:ty),*) => {$(
         impl EncodeKey for $type {
@@ -112,6 +116,7 @@ impl<const N: usize> EncodeKey for [u8; N] {
 
 impl<const N: usize> Key for [u8; N] {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
+        // 16 bytes have the same encoding as a UUID, so a module may change between the two types.
         key_field(if N == 16 { "uuid" } else { "array" }, || take(encoded))
     }
 }
@@ -154,8 +159,7 @@ impl Key for Timestamp {
     }
 }
 
-/// Encodes bytes of any length. `[u8]` does not implement [`EncodeKey`]: it would also be accepted to look
-/// up a `[u8; N]`, which has another encoding.
+/// Encodes bytes of any length: escapes each `00` as `00 ff`, and ends with `00 01`.
 fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         out.push(byte);
@@ -166,7 +170,7 @@ fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 1]);
 }
 
-/// Finds keys of the type `Vec<u8>`. An array has another encoding, so look it up with an array.
+/// Finds keys of the type `Vec<u8>`. An array has a different encoding, so look it up with an array.
 impl EncodeKey for [u8] {
     fn encode(&self, out: &mut Vec<u8>) {
         encode_bytes(self, out);
@@ -250,6 +254,7 @@ mod tests {
 
     use super::*;
 
+    /// Checks that the encodings sort like the keys, decode to them, and that none begins with another one.
     #[track_caller]
     fn keeps_order<K: Key + Ord + Debug>(keys: impl IntoIterator<Item = K>) {
         let mut keys: Vec<K> = keys.into_iter().collect();

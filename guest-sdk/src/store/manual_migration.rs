@@ -1,6 +1,7 @@
 //! Helpers for migrations: values that change their type, and collections that change their name.
 //!
-//! An operation has limits on writes and fuel, so each call processes a limited number of entries.
+//! An operation has limits on writes and fuel, so each call processes a limited number of entries, and the author
+//! writes the loop. `migration.rs` has the helpers that split the work by themselves.
 
 use crate::codec::Codec;
 use crate::context::Context;
@@ -99,6 +100,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     ) -> Result<Piece> {
         let name = self.name();
         let mut bounds = Bounds::all(name);
+        // `from` is the last key of the previous piece.
         if !from.is_empty() {
             bounds = bounds.after(from);
         }

@@ -64,7 +64,7 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 /// ```
 pub struct Map<K, V, C = Json> {
     pub(super) declaration: Declaration,
-    /// Only the map inside a table has row versions above 1.
+    /// The upgrades that convert old values when they are read. Only the map inside a table has any.
     pub(super) versions: RowVersions,
     types: PhantomData<(K, V, C)>,
 }
@@ -81,7 +81,7 @@ impl<K, V, C> Map<K, V, C> {
         Self::declared(Declaration::new(name))
     }
 
-    /// Creates a view of the entries of another kind of collection.
+    /// Creates a map with the name of another collection, such as `Jobs`, which stores its entries through this map.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { declaration, versions: RowVersions::PLAIN, types: PhantomData }
     }
@@ -108,6 +108,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         self.decode(&bytes).map(Some)
     }
 
+    /// Decodes a stored value, after the upgrades that it still needs.
     pub(super) fn decode(&self, stored: &[u8]) -> Result<V> {
         self.versions.decode::<V, C>(self.name(), stored)
     }
@@ -228,6 +229,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         )
     }
 
+    /// As [`Map::prefix`], without reading the values.
     pub(super) fn keys_of_prefix<'a, Q>(
         &self,
         cx: &'a ReadContext<'_>,
@@ -244,6 +246,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         )
     }
 
+    /// Checks that a stored entry can be upgraded and decoded. Returns `None` if it belongs to another collection.
     pub(super) fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         self.name().strip(key)?;
         Some(self.name().decode_key::<K>(key).and_then(|_| self.decode(value)).map(drop))
@@ -268,8 +271,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         Bounds::of(self.name(), &bounds).delete(&mut cx.store_mut_for(&self.declaration), limit)
     }
 
-    /// Removes the first `limit` entries whose first key field is `first`, but never more than 10
-    /// 000. Returns the number of removed entries.
+    /// Removes the first `limit` entries whose first key field is `first`, but never more than
+    /// 10 000. Returns the number of removed entries.
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG).
@@ -289,8 +292,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// 1 MiB. `each` may change or remove the entry. If it inserts an entry with a larger key, a
     /// later step visits that entry too.
     ///
-    /// The cursor is the last visited key. To migrate several maps in steps, add a prefix to the
-    /// cursor that says which map is next.
+    /// The cursor in [`MigrationProgress::More`] is the last visited key, and the next step gets it back. To migrate
+    /// several maps in steps, add a prefix to the cursor that says which map is next.
     ///
     /// # Errors
     /// The first error of `each`; [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE).
@@ -301,17 +304,17 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         limit: u32,
         mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
     ) -> Result<MigrationProgress> {
-        let first = match step.cursor {
+        let start = match step.cursor {
             [] => self.name().prefix(),
             last => super::cursor::after(last.to_vec()),
         };
         let end = super::cursor::past(self.name().prefix());
         let limit = limit.clamp(1, SCAN_KEYS_MAX);
-        if first >= end {
+        if start >= end {
             return Ok(MigrationProgress::Done);
         }
         let store = cx.store_for(&self.declaration);
-        let entries = store.scan(&first, &end, Order::Ascending, limit, STEP_BYTES)?;
+        let entries = store.scan(&start, &end, Order::Ascending, limit, STEP_BYTES)?;
         let last = entries.last().map(|(key, _)| key.clone());
         for (key, value) in entries {
             each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;

@@ -6,6 +6,9 @@
 //! which unwinds the author's function, and the next step calls that function again from the start.
 //! The cursor between the steps lists the finished conversions, which are then skipped, and has the
 //! position in the current one.
+//!
+//! The author's function may also have steps of its own, by returning a cursor. It does not see the steps that
+//! conversions add. An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 
 use crate::codec::Codec;
 use crate::context::{Context, ReadContext};
@@ -20,15 +23,15 @@ use crate::store::table_record::TableRecord;
 use crate::store::{EncodeKey, Key, Map, Name};
 use crate::wire::Returned;
 
-/// Begins a [`SavedCursor`]. A migration without conversions keeps its own cursor.
+/// Begins a [`SavedCursor`]. A cursor without this prefix is the author's own.
 const CURSOR_PREFIX: &[u8] = b"\0conversion\0";
 
-/// The response of a migration that leaves the data as it is.
+/// The response of a migration that leaves the data as it is, because the rows are upgraded when they are read.
 const UNCHANGED: &[u8] = b"unchanged";
 
 /// The state that one step passes to the next, if the migration has conversions.
 struct SavedCursor {
-    /// See [`Conversions::finished`].
+    /// The names of the finished collections, as in [`Conversions::finished`].
     finished: Vec<u8>,
     position: Position,
     /// The number and the cursor of the step, as the author's function sees them.
@@ -84,7 +87,19 @@ pub(crate) struct Conversions {
     /// The collections for which this step has called a conversion so far.
     called: Vec<&'static str>,
     budget: Budget,
+    /// Once this is set, all further conversions of the step do nothing, and return the same error.
     stop: Option<Stop>,
+}
+
+impl Conversions {
+    /// Returns true if an earlier step has finished the conversion that the author now calls for this collection. The
+    /// n-th call for a collection is finished if its name is in `finished` n times.
+    fn is_finished(&self, name: Name) -> bool {
+        let earlier_calls = self.called.iter().filter(|called| **called == name.0).count();
+        let finished_names = self.finished.split(|byte| *byte == 0);
+        let finished_calls = finished_names.filter(|other| *other == name.0.as_bytes()).count();
+        finished_calls > earlier_calls
+    }
 }
 
 /// Reason why a conversion has returned an error.
@@ -147,7 +162,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         self.convert(cx, convert, |_, _, _| Ok(None))
     }
 
-    /// Converts all values, and then calls `repair` until it returns no further key.
+    /// Converts all values, and then lets a table `repair` its indexes. `repair` gets the key at which to begin, and
+    /// returns the key at which to continue in the next step, or `None` at the end.
     pub(super) fn convert<M: Module, W>(
         &self,
         cx: &mut Context<'_, M>,
@@ -172,6 +188,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 if let Some(next_key) = next {
                     return Ok(Some(Position { is_converted: false, next_key }));
                 }
+                // All rows now have the newest version, so the record of the old versions is obsolete.
                 TableRecord::delete(cx, name)?;
                 from.clear();
             }
@@ -191,7 +208,7 @@ pub(super) fn require_one_version(cx: &ReadContext<'_>, name: Name) -> Result<()
 
 /// Decodes a value, which may begin with the version of its row.
 fn decode_any_version<W, C: Codec<W>>(name: Name, stored: &[u8]) -> Result<W> {
-    // With a codec other than JSON, a plain value may look as if it had a version. So try that first.
+    // With a codec other than JSON, a plain value may look as if it had a version. So try the whole value first.
     name.decode_value::<W, C>(stored).or_else(|error| {
         let row = split_version(stored);
         if row.version == 1 { Err(error) } else { name.decode_value::<W, C>(row.json) }
@@ -251,8 +268,8 @@ pub(super) fn moved_key(
     Ok(moved)
 }
 
-/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Afterwards, nothing is
-/// known about the versions of its rows.
+/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Then deletes the
+/// record of its row versions, which may no longer be true.
 pub(super) fn each_entry<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
@@ -277,21 +294,20 @@ fn run<M: Module>(
     let Some(mut state) = cx.conversions.take() else {
         return Err(misuse(format!("{} can be converted only in a migration", name.0)));
     };
-    // The n-th call for a collection is finished if its name is in the list n times.
-    let earlier_calls = state.called.iter().filter(|called| **called == name.0).count();
+    let is_finished = state.is_finished(name);
     state.called.push(name.0);
-    let finished_names = state.finished.split(|byte| *byte == 0);
-    let finished_calls = finished_names.filter(|other| *other == name.0.as_bytes()).count();
-    let is_finished = finished_calls > earlier_calls;
     if !is_finished && state.stop.is_none() {
         let worked = if cx.has_written {
-            // Each step would repeat the earlier change. Small data fails too, so that tests show this.
+            // Each step calls the author's function from the start, and would repeat its earlier write. Fail even if
+            // one step is enough, so that tests with little data show the mistake.
             Err(misuse(format!("migrate {} before all other changes of the migration", name.0)))
         } else {
             work(cx, std::mem::take(&mut state.position), &mut state.budget)
         };
+        // The conversion's own writes must not count as changes by the author.
         cx.has_written = false;
         match worked {
+            // The prefix is the name and a zero byte.
             Ok(None) => state.finished.extend(name.prefix()),
             Ok(Some(position)) => {
                 state.position = position;
@@ -314,6 +330,7 @@ pub(crate) fn migrate<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
 ) -> Result<Returned> {
+    // If the two versions differ only by upgrades of rows, there is nothing to migrate.
     if const { StateVersions::of::<M>().upgrades_from() }.contains(&step.from) {
         return Ok(Returned::Response(UNCHANGED.to_vec()));
     }
@@ -329,6 +346,7 @@ pub(crate) fn migrate_down<M: Module>(
         for collection in M::COLLECTIONS {
             collection.undo_upgrades(cx, step.to)?;
         }
+        // If the two versions differ only by upgrades, the author has no migration to run.
         if const { StateVersions::of::<M>().goes_back_to() }.contains(&step.to) {
             return Ok(MigrationProgress::Done);
         }
@@ -337,7 +355,7 @@ pub(crate) fn migrate_down<M: Module>(
     progress.map(Returned::from)
 }
 
-/// Runs a step of the module's migration. The module does not see the steps that conversions add.
+/// Runs the author's function `migrate` with the saved state of the conversions, and returns the next cursor.
 fn migration_step<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
@@ -364,6 +382,7 @@ fn migration_step<M: Module>(
         (Some(Stop::Failed(error)), _) => return Err(error),
         // A conversion has paused, so the author's function gets the same step again.
         (Some(Stop::Paused), Err(_)) if !cx.has_written => {}
+        // The function has swallowed the pause, or has written after it.
         (Some(Stop::Paused), _) => {
             return Err(misuse("the migration must return the error of a conversion, with `?`"));
         }

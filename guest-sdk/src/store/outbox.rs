@@ -1,5 +1,7 @@
-//! [`Outbox`]: the author's handle for sending messages to another service or partition. The bodies
-//! of the waiting messages are its entries. `messages/pairs.rs` keeps the queues.
+//! [`Outbox`], with which a module sends messages to another service or partition.
+//!
+//! An outbox is a collection that stores the body of each waiting message. The order of the messages is kept
+//! separately, in the queues of `messages/pairs.rs`.
 
 use std::marker::PhantomData;
 
@@ -17,14 +19,16 @@ use crate::store::{Collection, handle};
 /// Maximum length of a message in JSON, in bytes.
 const MESSAGE_BYTES_MAX: usize = 128 << 10;
 
-/// The key of a stored body: the receiving partition, and the slot in the queue for that partition.
-type Slot = (u8, u64);
+/// The key of a stored body: the receiving partition, and the message's sequence number in the queue for that
+/// partition.
+type BodyKey = (u8, u64);
 
 /// Sends messages of the type `T` to a service. It needs [`#[module]`](macro@crate::module), and a function with
 /// `#[refused]`.
 ///
 /// A message is atomic with the operation that sends it. It takes effect exactly once, and after all earlier
-/// messages from this partition to the same one. If its handler returns an error, the message comes back.
+/// messages between the same two partitions. If the receiver's handler returns an error, the sender's `#[refused]`
+/// function is called with the message and the error.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -118,7 +122,7 @@ impl<T: Payload> Outbox<T> {
             messaging.outboxes.iter().any(|handler| handler.message.name == name)
         });
         assert!(has_handler, "the outbox {name:?} needs a function with #[refused]");
-        // This panics if the module must list the outbox, and does not.
+        // Called only for its check: it panics if the module must list its collections, and has left out this outbox.
         cx.store_for(&self.declaration);
 
         let (body, _) = self.declaration.name.encode_value::<T, Json>(message)?;
@@ -139,11 +143,13 @@ impl<T: Payload> Outbox<T> {
         key_in(&String::from_utf8_lossy(body), path).map(Some)
     }
 
+    /// Describes the messages, for the table that `#[module]` writes.
     #[doc(hidden)]
     pub const fn __message(&self) -> MessageType {
         MessageType { name: self.declaration.name.0, key: self.key, ty: ValueType::of::<T>() }
     }
 
+    /// Gives a refused message its type back, for the `#[refused]` function.
     #[doc(hidden)]
     pub fn __take(&self, mut values: Values) -> T {
         values.take()
@@ -158,10 +164,10 @@ impl<T: Payload, M: Module> Collection<M> for Outbox<T> {
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<Slot, T, Json>(self.declaration.name.0, "outbox")]
+        vec![Stored::new::<BodyKey, T, Json>(self.declaration.name.0, "outbox")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.declaration.name.check_entry::<Slot, T, Json>(key, value)
+        self.declaration.name.check_entry::<BodyKey, T, Json>(key, value)
     }
 }

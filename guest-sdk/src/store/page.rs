@@ -15,7 +15,7 @@ use crate::store::cursor::Cursor;
 
 /// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
 const PAGE_BYTES: usize = 256 << 10;
-/// The filter of a page may skip this number of entries, or of bytes.
+/// Maximum number and total size of the entries that the filter of one page may skip.
 const SKIPPED_ENTRIES_MAX: usize = 10_000;
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
 
@@ -38,11 +38,12 @@ impl<T> Page<T> {
         Page { items: self.items.into_iter().map(convert).collect(), next: self.next }
     }
 
-    /// Reads a page of the collection `name`. `decode` returns the item for a stored key and value, and
-    /// its size in bytes.
+    /// Reads a page of the collection `name` from the iterator `entries`. `decode` returns the item for a stored key
+    /// and value, and its size in bytes. An empty `after` or `until` counts as none.
     ///
-    /// A cursor reveals a key. So it is always that of the last item on the page, never that of an entry
-    /// that the filter has skipped.
+    /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. If it gets
+    /// as far as `until`, then `until` is its cursor. Otherwise the cursor is the key of its last item. It is never
+    /// the key of an entry that the filter has skipped, because the client must not see such a key.
     pub(super) fn read(
         mut entries: Cursor<'_>,
         name: Name,
@@ -69,14 +70,15 @@ impl<T> Page<T> {
         let mut items = Vec::new();
         let mut keys = Vec::new();
         let mut bytes = 0;
-        let mut skipped = 0;
+        let mut skipped_entries = 0;
         let mut skipped_bytes = 0;
         loop {
             let Some((key, value)) = entries.next()? else {
                 return Ok(Self { items, next: until.map(str::to_owned) });
             };
             let is_full = items.len() == limit as usize || bytes >= PAGE_BYTES;
-            // With a filter, a full page has a successor only if a further entry passes.
+            // A full page needs a cursor only if there is a next item. Without a filter, this entry is one. With a
+            // filter, read on until an entry passes.
             if is_full && filter.is_none() {
                 break;
             }
@@ -90,9 +92,9 @@ impl<T> Page<T> {
                 keys.push(key);
                 continue;
             }
-            skipped += 1;
+            skipped_entries += 1;
             skipped_bytes += key.len() + size;
-            if skipped > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
+            if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
                 assert!(
                     !items.is_empty(),
                     "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
@@ -102,7 +104,8 @@ impl<T> Page<T> {
             }
         }
 
-        // Entries are left. A page with a fixed end has outgrown its limit, so it is split in half.
+        // The loop has stopped before the last entry. If the page has a fixed end, it has grown too large to reach
+        // that end. Split it: return the first half, and leave the rest to the next page.
         if until.is_some() {
             items.truncate(items.len().div_ceil(2));
         }

@@ -34,6 +34,7 @@ impl<'a, K, V, C> Range<'a, K, V, C> {
         Self { cursor, name, versions: RowVersions::PLAIN, types: PhantomData }
     }
 
+    /// Makes the iterator upgrade the old rows of a table.
     pub(super) fn with_versions(self, versions: RowVersions) -> Self {
         Self { versions, ..self }
     }
@@ -49,10 +50,13 @@ impl<'a, K, V, C> Range<'a, K, V, C> {
 impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     /// Returns the next entries as a [`Page`]. Call this before reading any entry.
     ///
-    /// `after` is `None` for the first page, and then [`Page::next`] of the previous one. It stays valid
-    /// if entries change, and never leads out of the range. A page has `limit` entries, from 1 to 10,000,
-    /// but ends after the entry that reaches 256 KiB. The cursor contains the key of the last entry. So to hide
-    /// entries from the caller, use [`Range::page_where`], and do not remove them from the page.
+    /// A page has `limit` entries, from 1 to 10,000, but ends after the entry that reaches 256 KiB.
+    ///
+    /// `after` is `None` for the first page, and then [`Page::next`] of the previous one. This *cursor* stays valid
+    /// if entries change, and never leads out of the range.
+    ///
+    /// A client can read the key of the page's last entry from the cursor. So to hide entries, use
+    /// [`Range::page_where`] instead of removing them from the page.
     ///
     /// # Errors
     /// [`Error::MALFORMED_PAYLOAD`](crate::Error::MALFORMED_PAYLOAD) if `after` is not a cursor; the errors
@@ -78,8 +82,8 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         self.read_page(after, limit, None, Some(&mut keep))
     }
 
-    /// As [`Range::page`], but `until`, an earlier [`Page::next`] of this page, fixes its end. So the pages of a live
-    /// query neither overlap nor leave a gap while entries come and go.
+    /// As [`Range::page`], for a live query that reads a page again. Pass the [`Page::next`] that the page had before
+    /// as `until`, to fix its end. The pages then neither overlap nor leave a gap while entries come and go.
     ///
     /// With `until`, the page may grow to twice its limit, and `next` is `until`. A page that has grown further
     /// returns its first half, and `next` is the cursor at which to split it.

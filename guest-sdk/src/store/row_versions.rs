@@ -2,6 +2,9 @@
 //!
 //! A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with `v`,
 //! so each row says by itself which upgrades it still needs.
+//!
+//! The version of a row is the module's state version at which the table last changed its type. So a table's versions
+//! can have gaps, such as 1, 2 and 5.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -54,7 +57,9 @@ pub type Upgrade<Old, New> = AnyUpgrade<UpgradeFunctions<Old, New>>;
 // `version` and `has_back` are plain fields, because the manifest reads them at compile time, when no
 // method of a trait can be called.
 pub struct AnyUpgrade<F: ?Sized = dyn ConvertRow> {
+    /// The state version to which the upgrade leads.
     version: u32,
+    /// True if the upgrade has a function for a rollback.
     has_back: bool,
     functions: F,
 }
@@ -74,7 +79,8 @@ pub trait ConvertRow: Sync + RefUnwindSafe {
     /// Converts a row from the new type to the old one.
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
 
-    /// Decodes a row with the old type, and encodes it again. This shows what that type would lose.
+    /// Decodes a row with the old type, and encodes it again. The check before a deployment compares the result with
+    /// the row, to see what that type would lose. Returns `None` if either step fails.
     fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>>;
 
     /// Describes the old type for the check before a deployment.
@@ -138,7 +144,8 @@ where
     }
 
     fn describe_old_type(&self) -> String {
-        stored_type::describe::<Old>(true)
+        let is_human_readable = true;
+        stored_type::describe::<Old>(is_human_readable)
     }
 }
 
@@ -229,26 +236,29 @@ impl RowVersions {
         let mut json = Cow::from(json);
         for upgrade in self.upgrades.iter().filter(|upgrade| upgrade.version > version) {
             json = upgrade.functions.forward(table.0, &json)?.into();
-            // The background work must be able to store the row later.
+            // Fail now if the upgraded row is too large, because it will be stored in the background later.
             check_value(&with_version(upgrade.version, json.to_vec()))?;
         }
         Ok(json)
     }
 
-    /// Returns true if there are upgrades after the state version `target`, and each has a way back.
+    /// Returns true if undoing upgrades leads back to the state version `target`: the table still reads that version,
+    /// has upgrades after it, and each of those has a way back.
     pub(crate) fn goes_back_to(self, target: u32) -> bool {
         let mut later = self.upgrades.iter().filter(|upgrade| upgrade.version > target);
         self.oldest <= target && self.newest() > target && later.all(|upgrade| upgrade.has_back)
     }
 
-    /// Returns a row as the state version `target` stores it, or `None` if the row has no later version.
+    /// Undoes the upgrades of a row that came after the state version `target`, and returns its stored form. Returns
+    /// `None` if the row has had no such upgrade.
     pub(super) fn undone(self, table: Name, stored: &[u8], target: u32) -> Result<Option<Vec<u8>>> {
         let VersionedRow { version, json } = self.split(table, stored)?;
         if version <= target {
             return Ok(None);
         }
         let mut json = json.to_vec();
-        // In each iteration, `json` has the version to which this upgrade leads.
+        // Go through the upgrades that the row has had, newest first. At the start of each iteration, `json` has the
+        // version to which this upgrade leads.
         for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
             if upgrade.version <= target {
                 return Ok(Some(with_version(upgrade.version, json)));

@@ -31,13 +31,15 @@ pub struct Schedule<M: Module> {
 }
 
 impl<M: Module> Schedule<M> {
-    /// Returns the key of the timer. It contains the time, so that a deployment neither doubles the
-    /// next run nor replaces an overdue one.
+    /// Returns the key of the timer for the run at `due`.
+    ///
+    /// Each deployment sets the timer for the next run. If that timer exists already, it has the same key and is
+    /// replaced, so the run happens once. The timer of an overdue run has a different key, so it stays.
     fn key(&self, due: Timestamp) -> String {
         format!("{PREFIX}{} {}", self.name, due.as_micros() / MINUTE_MICROS)
     }
 
-    /// Returns the first time after the minute of `time`.
+    /// Returns the first time that matches the expression, in a later minute than `time`.
     fn next_after(&self, time: Timestamp) -> Timestamp {
         let minute = (time.as_micros() / MINUTE_MICROS).cast_signed();
         let next_minute = self.cron.next_minute(minute).cast_unsigned();
@@ -71,14 +73,17 @@ impl<M: Module> Collection<M> for Schedule<M> {
         cx.set_timer(self.key(due), due, self.expression.as_bytes());
     }
 
+    /// Sets the next timer, and runs the function. Returns false if the timer does not belong to this schedule.
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
+        // The payload is the expression, so the timer of a schedule that has since changed does not match.
         let is_own = timer.payload == self.expression.as_bytes()
             && timer.key == self.key(timer.due).as_bytes();
         if !is_own {
             return Ok(false);
         }
         self.start(cx);
-        // The version of the module that set the timer may have had different rules for the time zone.
+        // The version of the module that set the timer may have had different rules for the time zone. So run
+        // only if the due time still matches the expression.
         let just_before = Timestamp::from_micros(timer.due.as_micros().saturating_sub(1));
         let still_matches = self.next_after(just_before) == timer.due;
         if still_matches {

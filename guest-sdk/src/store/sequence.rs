@@ -12,8 +12,9 @@ use crate::store::{Collection, Item, handle};
 ///
 /// If an operation fails, its numbers are used again.
 ///
-/// A partition skips the numbers that, as keys, belong to other partitions. So its numbers are unique in the whole
-/// service, and a call with such a key reaches the partition that has issued it.
+/// In a service with several partitions, a partition issues a number only if it owns this number as a partition key.
+/// It skips all others. So the numbers are unique in the whole service, and a call that uses one as its partition key
+/// reaches the partition that has issued it.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -70,6 +71,7 @@ impl Sequence {
     /// # Errors
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
+        // The place says which partition this cluster is, such as 2 of 4. A cluster without a place owns all numbers.
         let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
         let is_own = |number: &u64| match &place {
             Some(place) => partition_of(&number.to_string(), place.count) == place.partition,

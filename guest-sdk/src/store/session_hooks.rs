@@ -2,9 +2,10 @@
 //! session, or jobs that need workers.
 //!
 //! After a deployment, the collections may have missed sessions that began or ended under the previous
-//! version (docs/internals/module-abi.md, "Existing sessions"). The host then walks through its own
-//! sessions and those in the module's data, in order of their ids. It calls [`session_exists`] or
-//! [`session_gone`] for each, and the response names the next id in the data.
+//! version (docs/internals/module-abi.md, "Existing sessions"). So the host compares two lists, in order
+//! of the ids: its live sessions, and the sessions in the module's data. It calls [`session_exists`] for
+//! each live session, and [`session_gone`] for each session that is only in the data. The host cannot
+//! read the second list itself, so each call responds with the next id in the data.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -23,7 +24,7 @@ pub(super) const REMOVED_AT_ONCE: usize = 1000;
 /// Prefix of the timer that continues the end of a session. [`Timers`](crate::Timers) never begin with
 /// a zero byte.
 const END_TIMER: &[u8] = b"\0session-end\0";
-/// Payload of that timer for the only reason that matters to a collection.
+/// Payload of that timer if the client has closed the session. Collections treat all other reasons alike.
 const CLOSED_BY_CLIENT: &[u8] = b"closed";
 
 /// Tells all collections that a session has begun. Returns true if one of them has added it.
@@ -50,12 +51,13 @@ pub(crate) fn end<M: Module>(
         is_done &= collection.end(cx, session, reason)?;
     }
     if !is_done {
-        // An operation has limits, so another one removes the rest.
+        // A collection has more entries of this session than one operation may remove.
         end_later(cx, session, reason);
     }
     Ok(())
 }
 
+/// Sets a timer that is due at once, and that calls [`end`] again in an operation of its own.
 fn end_later<M: Module>(cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) {
     let payload = if reason == SessionEnd::ClosedByClient { CLOSED_BY_CLIENT } else { b"" };
     let now = cx.time();
@@ -112,10 +114,11 @@ pub(crate) fn session_gone<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
 ) -> Result<Returned> {
-    // Nobody could report to this collection meanwhile, so the attempts of the session's jobs do not count.
+    // The session may have been a worker with running jobs. It could not report their results while the other version
+    // was active, so it is not to blame. With `ClosedByClient`, these jobs do not lose an attempt.
     let reason = SessionEnd::ClosedByClient;
     if atomically(cx, |cx| end(cx, session, reason)).is_err() {
-        // The host repeats a timer that fails, but not this call.
+        // The host would not repeat this call. It does repeat a timer that fails, so leave the work to a timer.
         end_later(cx, session, reason);
     }
     session_after(cx, session).map(Returned::Response)
@@ -131,6 +134,7 @@ pub(super) fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> 
         if start >= end {
             continue;
         }
+        // A scan always returns its first entry, even with a limit of 0 bytes.
         let first_entry = cx.store().scan(&start, &end, Order::Ascending, 1, 0)?;
         if let Some((key, _)) = first_entry.first()
             && let Some(id) = SessionId::decode(&mut &key[prefix.len()..])

@@ -78,11 +78,13 @@ pub struct SessionMap<K, V> {
     types: PhantomData<(K, V)>,
 }
 
-/// First field of the keys of the entries.
+// The collection has two kinds of keys, which their first field tells apart.
+/// `(ENTRY, key)` has the owning session and the value.
 const ENTRY: bool = false;
-/// First field of the keys with a session and then the key of its entry.
+/// `(BY_SESSION, session, key)` has no value, and finds the entries of a session.
 const BY_SESSION: bool = true;
-/// The end of a session reads about this number of bytes in one operation.
+
+/// Removing the entries of an ended session reads about this number of bytes in one operation.
 const READ_AT_ONCE: Budget = Budget::new(4 << 20);
 
 /// The result of removing a key for a session.
@@ -138,10 +140,12 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
             return Ok(false);
         }
         let name = self.declaration.name;
+        // Collect both writes first, so that an error changes nothing.
         let mut writes = Writes::default();
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
         let stored = name.key(&(ENTRY, key));
         name.check_new_key::<(bool, K)>(&stored)?;
+        // This also checks that the entry reads back as it was written.
         let (entry, _) = to_stored_json::<_, (SessionId, V)>(&(session, value))
             .map_err(|error| name.unstorable(error))?;
         writes.put(stored, entry)?;
@@ -172,9 +176,11 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         if !self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))? {
             return Ok(Released { was_owner: false, bytes_read: 0 });
         }
-        // Older releases listed a key for a session even if its insert failed. The entry has the real owner.
+        // The `BY_SESSION` key does not prove ownership, because older releases stored it even if the insert failed. So
+        // check the owner in the entry.
         let stored = self.declaration.name.key(&(ENTRY, key));
         let entry = cx.store().get(&stored)?.unwrap_or_default();
+        // The entry is the JSON `["SESSION",VALUE]`, so the value need not be decoded.
         let is_owner = entry.starts_with(format!("[\"{session}\"").as_bytes());
         if is_owner {
             cx.store_mut().delete(&stored)?;
@@ -269,6 +275,7 @@ where
         Some(self.declaration.name.key(&BY_SESSION))
     }
 
+    /// Removes a batch of the entries of an ended session. Returns true if none is left.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let keys: Vec<K> = self.keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
         let mut budget = READ_AT_ONCE;
@@ -278,6 +285,7 @@ where
             }
             budget.spend(self.release(cx, session, key)?.bytes_read);
         }
+        // A full batch may have left more keys.
         Ok(keys.len() < REMOVED_AT_ONCE)
     }
 }

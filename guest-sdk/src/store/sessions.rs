@@ -1,4 +1,4 @@
-//! Sessions and their capabilities.
+//! A collection of all sessions, with their *capabilities*: the names and values that a client gives its session.
 
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
@@ -58,9 +58,10 @@ pub struct Sessions {
     declaration: Declaration,
 }
 
-/// First field of the keys (session), with all capabilities of the session as value.
+// The collection has two kinds of keys, which their first field tells apart.
+/// `(BY_SESSION, session)` has all capabilities of the session.
 const BY_SESSION: bool = false;
-/// First field of the keys (capability, session), with the value of the capability as value.
+/// `(BY_CAPABILITY, name, session)` has the value of one capability.
 const BY_CAPABILITY: bool = true;
 
 impl Sessions {
@@ -102,6 +103,7 @@ impl Sessions {
         name: &str,
     ) -> impl Iterator<Item = Result<(SessionId, String)>> + use<'a> {
         let key = |id: u8| (BY_CAPABILITY, name.to_owned(), SessionId::from_bytes([id; 16]));
+        // From the smallest to the largest session id.
         let entries = self.by_capability().range(cx, key(0)..=key(0xff));
         entries.map(|entry| entry.map(|((_, _, session), value)| (session, value)))
     }

@@ -64,7 +64,7 @@ impl<K> Set<K> {
         Self { map: Map::new(name) }
     }
 
-    /// As [`Map::declared`].
+    /// Creates a view of the keys of a different kind of collection.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { map: Map::declared(declaration) }
     }

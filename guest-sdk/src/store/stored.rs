@@ -40,13 +40,15 @@ pub struct Stored {
     name: &'static str,
     /// The kind in the description, such as `map` or `timers`.
     kind: &'static str,
-    /// The byte between the name and the key of a row, if the collection also has other entries.
-    rows: Option<u8>,
+    /// Some collections, such as jobs, store bookkeeping entries beside their rows. The stored key of a row then has
+    /// this byte between the collection's name and the row's key.
+    row_marker: Option<u8>,
     decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
-    /// See [`Codec::__describe`].
+    /// Returns the name of the codec and the description of the type. `None` for raw bytes.
     describe_value: fn() -> Option<(&'static str, String)>,
     /// Decodes a value, and encodes it again.
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
+    /// The versions that a stored row can have, and the upgrades between them.
     versions: RowVersions,
 }
 
@@ -59,7 +61,7 @@ impl Stored {
         Self {
             name,
             kind,
-            rows: None,
+            row_marker: None,
             decode_key: fields_of::<K>,
             describe_value: C::__describe,
             rewrite,
@@ -85,7 +87,7 @@ impl Stored {
     }
 
     pub(super) fn with_rows(self, first_byte: u8) -> Self {
-        Self { rows: Some(first_byte), ..self }
+        Self { row_marker: Some(first_byte), ..self }
     }
 
     pub(super) fn with_versions(self, versions: RowVersions) -> Self {
@@ -104,7 +106,7 @@ impl Stored {
 
     fn describe(&self) -> String {
         let (codec, value) = (self.describe_value)().unwrap_or_else(|| ("raw", quoted("bytes")));
-        let rows = self.rows.map(|byte| byte.to_string()).unwrap_or_default();
+        let rows = self.row_marker.map(|byte| byte.to_string()).unwrap_or_default();
         let name = quoted(self.name);
         let kind = self.kind;
         let versions = self.versions.describe();
@@ -115,7 +117,7 @@ impl Stored {
 
     /// Returns the decoded key of a stored row, for a message.
     pub(super) fn row_text(&self, stored: &[u8]) -> Option<String> {
-        let key = Name(self.name).strip(stored)?.strip_prefix(self.rows.as_slice())?;
+        let key = Name(self.name).strip(stored)?.strip_prefix(self.row_marker.as_slice())?;
         let fields = (self.decode_key)(key)?;
         Some(joined(fields.iter().map(|field| field.text.as_str())))
     }
@@ -178,7 +180,8 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     let collections = collections.join(",");
     let dropped: Vec<_> = M::DROPPED.iter().map(|path| quoted(path)).collect();
     let dropped = dropped.join(",");
-    // Only `#[module]` does these two things.
+    // Only a module that is written with `#[module]` has a definition. Such a module lists all its timers. It also
+    // refuses a *jump*: a migration that would skip another migration.
     let lists_timers = M::__DEFINITION.is_some();
     let refuses_jumps = M::__DEFINITION.is_some();
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
@@ -188,8 +191,8 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     .into_bytes()
 }
 
-/// Decodes and encodes values of the collection at `position` in the description. The response has
-/// the length and the bytes of each result.
+/// Decodes and encodes values of the collection at `position` in the list of [`describe`]. The response
+/// has the length and the bytes of each result, or [`UNREADABLE`].
 pub(crate) fn rewrite_values<M: Module>(
     position: u32,
     values: &[&[u8]],

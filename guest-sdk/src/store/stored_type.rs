@@ -38,8 +38,9 @@ thread_local! {
 }
 
 /// Gives a scalar a more specific name in the description, such as `timestamp` instead of `u64`.
-/// Call it in `deserialize`, with the result of the inner type. That is an error if the probe has
-/// stopped there.
+///
+/// Call it in `deserialize`, with the result of deserializing the scalar. The probe fails at the part that it
+/// describes, so the name is recorded only if `result` is an error.
 pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<T, E> {
     result.inspect_err(|_| MEANING.set(Some(name)))
 }
@@ -84,11 +85,12 @@ struct Tracer<'a> {
 #[derive(Default)]
 struct Run {
     is_human_readable: bool,
-    /// The one of [`SAMPLES`] that this run uses.
+    /// The string from [`SAMPLES`] that this run uses.
     sample: &'static str,
     /// The named types on the path so far, to detect a recursive type.
-    outer: RefCell<Vec<&'static str>>,
+    outer_types: RefCell<Vec<&'static str>>,
     /// Identifies the field or variant at the end of the path. It is equal for a name and its aliases.
+    /// See [`Inner::give_name`].
     identity: Cell<Option<u64>>,
     /// What the type has asked for at the end of the path.
     found: Cell<Option<Part>>,
@@ -97,14 +99,14 @@ struct Run {
 /// The result of the run that has reached a part.
 struct Found {
     part: Part,
-    /// See [`Run::identity`].
+    /// Equal for the name of a field or variant and for its aliases.
     identity: Option<u64>,
 }
 
 /// The description of a part.
 struct Described {
     json: String,
-    /// See [`Run::identity`].
+    /// Equal for the name of a field or variant and for its aliases.
     identity: Option<u64>,
 }
 
@@ -164,6 +166,7 @@ impl Tracer<'_> {
     }
 
     fn describe_map(&mut self) -> String {
+        // The key of a map is its part 0, and the value its part 1.
         let value = self.inner(1).json;
         // A struct with `#[serde(flatten)]` looks like a map of anything.
         if value == quoted("any") {
@@ -173,8 +176,8 @@ impl Tracer<'_> {
         format!(r#"{{"map":[{key},{value}]}}"#)
     }
 
-    /// Describes fields or variants. serde lists the aliases of a member next to its name, so
-    /// neighbours with the same identity are merged.
+    /// Describes fields or variants, each as `[["name","alias"],TYPE]`. In `names`, serde lists the aliases of a
+    /// member next to its name. So neighbours with the same identity are merged into one member.
     fn members(&mut self, names: Names) -> String {
         let mut members: Vec<Member> = Vec::new();
         for (index, name) in names.iter().enumerate() {
@@ -203,8 +206,9 @@ struct Probe<'a> {
 
 impl<'a> Probe<'a> {
     /// Handles the type's request for a `part`. At the end of the path, records it and ends the run.
-    /// Otherwise returns access to the parts inside it. A made-up value gets `length` of them.
-    fn enter(self, part: Part, length: usize) -> Result<Inner<'a>, Error> {
+    /// Otherwise returns access to the parts inside it. If the value is off the path, it is made up, and gets
+    /// `made_up_parts` parts. So 0 makes up an empty list or map.
+    fn enter(self, part: Part, made_up_parts: usize) -> Result<Inner<'a>, Error> {
         let has_names = matches!(part, Part::Fields(_) | Part::Variants(_));
         let names: Names = match part {
             Part::Fields(names) | Part::Variants(names) => names,
@@ -219,27 +223,29 @@ impl<'a> Probe<'a> {
             Some([wanted, rest @ ..]) => Ok(Inner {
                 probe: Self { path: Some(rest), depth, ..self },
                 wanted: Some(*wanted),
-                // Only a part with a name can be reached without those before it.
+                // The probe can jump to a field or variant by its name. Other parts need those before them.
                 index: if has_names { *wanted } else { 0 },
-                length: *wanted + 1,
+                end: *wanted + 1,
                 names,
             }),
             None if self.depth > DEPTH_MAX => Err(Error::custom("endless")),
             None => {
-                Ok(Inner { probe: Self { depth, ..self }, wanted: None, index: 0, length, names })
+                let probe = Self { depth, ..self };
+                Ok(Inner { probe, wanted: None, index: 0, end: made_up_parts, names })
             }
         }
     }
 
-    /// Ends the run with `any` if the type `name` appears inside itself at the end of the path.
+    /// Records that the path leads through the type `name`. If the path ends at a type inside itself, describes the
+    /// inner one as `any`, and ends the run.
     fn check_recursion(self, name: &'static str) -> Result<(), Error> {
         if self.path.is_none() {
             return Ok(());
         }
-        if self.run.outer.borrow().contains(&name) {
+        if self.run.outer_types.borrow().contains(&name) {
             self.enter(Part::Scalar("any"), 0)?;
         }
-        self.run.outer.borrow_mut().push(name);
+        self.run.outer_types.borrow_mut().push(name);
         Ok(())
     }
 }
@@ -367,7 +373,7 @@ struct Inner<'a> {
     /// The index of the next part.
     index: usize,
     /// The index at which the parts end.
-    length: usize,
+    end: usize,
     /// The names of the fields or variants. Empty for other kinds.
     names: Names,
 }
@@ -381,12 +387,12 @@ impl<'a> Inner<'a> {
         Probe { path, ..self.probe }
     }
 
-    /// Gives the type the name of the next field or variant.
-    fn name<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Error> {
+    /// Gives the type the name of the next field or variant. At the end of the path, also records its identity.
+    fn give_name<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Error> {
         let name = self.names.get(self.index).copied().unwrap_or_default();
         let member = seed.deserialize(StrDeserializer::new(name))?;
-        // A derived type turns the name into a small enum, which has one variant for a name and its
-        // aliases. So the discriminant identifies the member.
+        // serde's derived code turns the name into an enum without fields, in which a name and its aliases are one
+        // variant. So the discriminant identifies the member. A larger value, such as a string, is not such an enum.
         let is_end_of_path = matches!(self.probe.path, Some([]));
         let is_small_enum = size_of::<S::Value>() <= 2;
         if is_end_of_path && is_small_enum {
@@ -405,7 +411,7 @@ impl<'de> SeqAccess<'de> for Inner<'_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        if self.index >= self.length {
+        if self.index >= self.end {
             return Ok(None);
         }
         seed.deserialize(self.next()).map(Some)
@@ -419,13 +425,14 @@ impl<'de> MapAccess<'de> for Inner<'_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
+        // The key of a map is a part of its own. The key of a struct is only the name of the next part.
         if self.names.is_empty() {
             return self.next_element_seed(seed);
         }
-        if self.index >= self.length {
+        if self.index >= self.end {
             return Ok(None);
         }
-        self.name(seed).map(Some)
+        self.give_name(seed).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
@@ -441,7 +448,7 @@ impl<'de, 'a> EnumAccess<'de> for Inner<'a> {
         self,
         seed: S,
     ) -> Result<(S::Value, Probe<'a>), Error> {
-        Ok((self.name(seed)?, self.probe))
+        Ok((self.give_name(seed)?, self.probe))
     }
 }
 

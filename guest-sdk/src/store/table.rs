@@ -2,6 +2,7 @@
 //!
 //! This file has the author's API, in which each write also updates the indexes. `table_repair.rs`
 //! fixes the indexes at a deployment, and `table_background.rs` converts rows and fills staged indexes.
+//! A *staged* index is filled in the background, and cannot be read until a later deployment.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -73,8 +74,10 @@ use crate::store::{
 /// List the table in [`Module::COLLECTIONS`]. A deployment then fills a new or changed index, or is
 /// refused if the rows do not fit into it.
 pub struct Table<K: 'static, V: 'static, C = Json> {
+    /// The rows.
     pub(super) entries: Map<K, V, C>,
     pub(super) indexes: &'static [&'static dyn TableIndex<K, V>],
+    /// See [`Table::rows_per_step`].
     pub(super) rows_per_step: u32,
 }
 
@@ -93,8 +96,8 @@ impl<K, V, C> Table<K, V, C> {
         Self { entries: Map::new(name), indexes, rows_per_step: u32::MAX }
     }
 
-    /// Limits the rows that one step of the background work visits, which are otherwise up to 256. With 1, a test can
-    /// look at a half-converted table.
+    /// Limits the number of rows that one step converts or indexes in the background. By default, a step visits up to
+    /// 256 rows. With 1, a test can look at a half-converted table.
     ///
     /// # Panics
     /// If `rows` is 0.
@@ -117,7 +120,8 @@ impl<K, V> Table<K, V, Json> {
         self
     }
 
-    /// Replaces all upgrades up to `version`, once each cluster has converted its rows.
+    /// Declares that no row is older than `version`. Use this instead of the upgrades up to that version, once each
+    /// cluster has converted its rows.
     ///
     /// # Panics
     /// As [`Table::upgrades`].
@@ -179,23 +183,27 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.replace(cx, key, None)
     }
 
-    /// Sets or removes a row, with its entries in all indexes. An error changes nothing.
+    /// Sets or removes a row, with its entries in all indexes. The writes are collected and checked first, and then
+    /// applied together, so an error changes nothing.
     fn replace<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, new: Option<&V>) -> Result<()> {
         let name = self.entries.name();
         let stored_key = name.key(key);
+        // The stored key is the name of the table, a zero byte, and the key of the row.
         let row_key = &stored_key[name.0.len() + 1..];
         let old_row = self.get(cx, key)?;
         if new.is_some() && old_row.is_none() {
             name.check_new_key::<K>(&stored_key)?;
         }
-        // Index the row as it will be read, without the fields that serde skips. A later write finds
-        // the old entries from that form.
+        // `new_row` is the row as it will be read, without the fields that serde skips. The index entries must be
+        // computed from this form, because the next write computes them from `old_row` to delete them.
         let encode = |row| self.entries.versions.encode::<V, C>(name, row);
         let encoded = new.map(encode).transpose()?;
         let (new_bytes, new_row) = encoded.unzip();
 
         let mut writes = Writes::default();
-        let mut notes = Vec::new();
+        // A staged unique index cannot refuse duplicates. Instead it stores a *note* for each field that several rows
+        // share (`duplicates.rs`). These are the notes that this write may change.
+        let mut note_keys = Vec::new();
         for index in self.indexes {
             let old_entry = old_row.as_ref().and_then(|row| index.entry(row_key, row));
             let new_entry = new_row.as_ref().and_then(|row| index.entry(row_key, row));
@@ -208,18 +216,19 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             }
             for entry in old_entry.iter().chain(&new_entry) {
                 if let Some(note) = entry.note_key() {
-                    notes.push(note);
+                    note_keys.push(note);
                 }
             }
-            // A row may be older than a staged index, and have a field that is too long for it.
+            // A row may be older than a staged index, and have a field that is too long for it. Such an entry was
+            // never stored, and deleting it would fail.
             if let Some(entry) = old_entry
                 && entry.stored.len() <= KEY_BYTES_MAX
             {
                 writes.delete(entry.stored)?;
             }
             if let Some(entry) = new_entry {
-                let is_readable = index.row_key(&entry.stored) == Some(row_key);
-                if !is_readable {
+                let is_decodable = index.row_key(&entry.stored) == Some(row_key);
+                if !is_decodable {
                     return Err(Name(entry.index).unreadable_key());
                 }
                 writes.put(entry.stored, Vec::new())?;
@@ -230,8 +239,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             None => writes.delete(stored_key)?,
         }
         writes.apply(cx);
-        // A staged unique index keeps notes on its duplicates.
-        notes.iter().try_for_each(|note| duplicates::update_note(cx, note))
+        note_keys.iter().try_for_each(|note| duplicates::update_note(cx, note))
     }
 
     /// Returns all entries, in order of their keys.
@@ -329,6 +337,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.rows(cx, index, Bounds::of_prefix(Name(index.name()), first))
     }
 
+    /// Returns the rows for the entries of `index` in `bounds`. Panics if the module may not read the index.
     fn rows<'a, I: Key>(
         &self,
         cx: &'a ReadContext<'_>,
@@ -337,7 +346,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     ) -> Rows<'a, K, V, C> {
         let table = self.entries.name();
         let name = index.name();
-        // This panics if the module must list the index, and does not.
+        // Called only for its check: it panics if the module must list its collections, and lacks this index.
         cx.store_for(&index.declaration());
         let listed = self.indexes.iter().find(|listed| listed.name() == name);
         let Some(listed) = listed else {

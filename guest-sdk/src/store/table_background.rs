@@ -2,13 +2,14 @@
 //! run (docs/internals/module-abi.md, "Background work"). A *staged* index is one that cannot be read
 //! yet, because it may be incomplete.
 //!
-//! Each activation writes a [`TableRecord`] with the work that is left, and starts this work from the
-//! beginning. A timer then does it in small steps. The payload of the timer says where to continue.
+//! Each activation writes a [`TableRecord`] with the work that is left: the versions that rows may still have, and
+//! the indexes to fill. A timer then does this work from the beginning, in small *steps*. The payload of the timer
+//! says where to continue.
 //!
 //! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
-//! `Count`, and then `Rows`. A stage visits only the keys up to the last one that existed when it
-//! began, because commands write new rows in their final form. Only the end of the last stage marks
-//! the work as done.
+//! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
+//! began, because commands write new rows in their final form. The record says that the work is done only
+//! after the last stage.
 
 use std::time::Duration;
 
@@ -31,11 +32,14 @@ pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// Counting a row costs this many bytes of the budget.
 const COUNTED_ROW_BYTES: usize = 8;
+/// Limits of one scan.
+const SCAN_ENTRIES: u32 = 256;
+const SCAN_BYTES: usize = 16 << 10;
 
 enum Stage<K: 'static, V: 'static> {
-    /// Removes the entries that another version has left in this index.
+    /// Removes the entries of this index that match no row. Another version of the module has left them.
     StaleEntries(&'static dyn TableIndex<K, V>),
-    /// Removes that version's outdated notes on duplicates (`duplicates.rs`).
+    /// Removes the outdated *notes* of this index. A note records that several rows share a field (`duplicates.rs`).
     StaleNotes(&'static dyn TableIndex<K, V>),
     /// Counts the rows, so that operators see a total.
     Count,
@@ -81,6 +85,7 @@ struct Step {
     record: TableRecord,
     position: Position,
     budget: Budget,
+    /// Counts down from [`Table::rows_per_step`].
     rows_left: u32,
 }
 
@@ -91,7 +96,7 @@ impl Step {
 }
 
 impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
-    /// Fails if the previous module has left rows of a version that this table does not read.
+    /// Fails if the previous module has left rows that are too new or too old for this table to read.
     pub(super) fn check_row_versions(&self, store: Store<'_>) -> Result<()> {
         let table = self.entries.name();
         let versions = self.entries.versions;
@@ -124,11 +129,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let table = self.entries.name();
         let versions = self.entries.versions;
         let newest = versions.newest();
+        // Find the oldest version that a row may have. An empty table has nothing to convert, and a table without a
+        // record has rows of version 1.
         let mut oldest = newest;
         if newest > 1 && last_key(cx.store(), &table.prefix()).is_some() {
             let recorded = TableRecord::read(cx.store(), table)?.map_or(1, |record| record.oldest);
             oldest = recorded.clamp(versions.oldest(), newest);
         }
+        // A staged index needs filling, unless the previous module has kept it complete.
         let unfilled = self.staged_indexes().filter(|index| !previous.kept(&self.describe(*index)));
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
         let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
@@ -209,7 +217,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let parts = if matches!(stage, Stage::Count) { Parts::Keys } else { Parts::KeysAndValues };
         while step.position.next < step.position.end {
             let range = KeyRange { start: &step.position.next, end: &step.position.end };
-            let batch = cx.host().scan(range, Order::Ascending, parts, 256, 16 << 10);
+            let batch = cx.host().scan(range, Order::Ascending, parts, SCAN_ENTRIES, SCAN_BYTES);
             if batch.is_empty() {
                 break;
             }
@@ -224,6 +232,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(StageProgress::Finished)
     }
 
+    /// Does the work of a stage for one stored key, and charges it to the step.
     fn visit_entry<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -286,13 +295,15 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
+    /// Sets the timer for the next step, which begins at `position`.
     fn continue_later<M: Module>(&self, cx: &mut Context<'_, M>, position: &Position) {
         let due = cx.time().after(STEP_PAUSE);
         let key = [BACKGROUND_TIMER, self.entries.name().0.as_bytes()].concat();
         cx.set_timer(key, due, &position.encode());
     }
 
-    /// Returns JSON for operators, if work is left or a staged index has duplicates.
+    /// Returns JSON for operators, if work is left or a staged index has duplicates. An example without work:
+    /// `{"table":"users","work":null,"duplicates":[{"index":"by-email","rows":["7","9"]}]}`.
     pub(super) fn describe_background_work(&self, store: Store<'_>) -> Result<Option<String>> {
         let table = self.entries.name();
         let mut duplicates = Vec::new();
@@ -316,13 +327,17 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     }
 }
 
+/// Returns the error for a deployment that must wait until the active module has converted all rows.
 pub(super) fn still_converting(table: Name) -> Error {
     let text = format!("the active module is still converting the rows of {}", table.0);
     Error::reserved(Error::WORK_PENDING, text)
 }
 
+/// Returns the largest stored key with this prefix.
 fn last_key(store: Store<'_>, prefix: &[u8]) -> Option<Vec<u8>> {
     let range = KeyRange { start: prefix, end: &past(prefix.to_vec()) };
-    let mut found = store.host().scan(range, Order::Descending, Parts::Keys, 1, 0);
+    // A scan returns its first entry even if that exceeds `max_bytes`.
+    let max_bytes = 0;
+    let mut found = store.host().scan(range, Order::Descending, Parts::Keys, 1, max_bytes);
     found.pop().map(|(key, _)| key)
 }

@@ -1,7 +1,11 @@
 //! The indexes of a table, and the iterator that reads rows through an index.
 //!
 //! An index has one entry for each row. Its key is `INDEX 0 FIELD ROW_KEY`, and its value is empty. So
-//! a scan of the index returns the keys of the rows in the order of their fields.
+//! a scan of the index returns the keys of the rows in the order of their fields. The `0` is a zero byte.
+//!
+//! A *staged* index is filled in the background, and cannot be read until a later deployment. It is incomplete, so it
+//! cannot refuse duplicates. If it is unique, it stores a *note* for each field that several rows share
+//! (`duplicates.rs`).
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -18,9 +22,10 @@ use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed;
 use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, duplicates, handle};
 
-/// Finds the entries of a [`Table`](crate::Table) by a field of their values.
+/// Finds the rows of a [`Table`](crate::Table) by a field of their values.
 ///
-/// `I` is the type of the field. `K` and `V` are the types of the table. Reading a [staged](Index::staged) index panics.
+/// `I` is the type of the field. `K` and `V` are the key and the value of the table. Reading a
+/// [staged](Index::staged) index panics.
 pub struct Index<I, K, V> {
     name: &'static str,
     is_unique: bool,
@@ -71,7 +76,7 @@ impl IndexEntry {
         self.unique_bytes.map(|bytes| &self.stored[..bytes])
     }
 
-    /// Returns the key of the note on duplicates (`duplicates.rs`), if the index is unique and staged.
+    /// Returns the key of the note for this field, if the index is unique and staged, and the key is not too long.
     pub(super) fn note_key(&self) -> Option<Vec<u8>> {
         if !self.is_staged {
             return None;
@@ -86,8 +91,11 @@ impl IndexEntry {
             // A staged index accepts the duplicate, and keeps a note.
             return Ok(());
         }
-        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, 0)?;
-        if found.iter().all(|(stored, _)| *stored == self.stored) {
+        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
+        let max_bytes = 0;
+        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
+        let is_free_or_own = found.iter().all(|(stored, _)| *stored == self.stored);
+        if is_free_or_own {
             return Ok(());
         }
         let message = format!("another entry has the same field in {}", self.index);
@@ -98,7 +106,8 @@ impl IndexEntry {
         matches!(store.get(&self.stored), Ok(Some(_)))
     }
 
-    /// Adds the entry if the index lacks it. `show_row_key` is called for an error message.
+    /// Adds the entry of an existing row, if the index lacks it. An error tells the operator which row to fix, with the
+    /// text that `show_row_key` returns.
     pub(super) fn fill<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -132,8 +141,8 @@ impl IndexEntry {
 }
 
 impl<I, K, V> Index<I, K, V> {
-    /// Creates an index. `field` returns the field of a value, or `None` if the entry should not be in
-    /// the index. It gets the value as it is read from the table, and must depend on nothing else.
+    /// Creates an index. `field` returns the field of a value, or `None` to leave its row out of the index.
+    /// It gets the value as it is read from the table, and must depend on nothing else.
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
@@ -142,7 +151,7 @@ impl<I, K, V> Index<I, K, V> {
         Self { name, is_unique: false, is_staged: false, field, entries: Set::new(name) }
     }
 
-    /// Creates an index in which a field belongs to one entry at most.
+    /// Creates an index that refuses a second row with the same field.
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
@@ -161,7 +170,7 @@ impl<I, K, V> Index<I, K, V> {
 }
 
 impl<I: Key, K: Key, V> Index<I, K, V> {
-    /// Returns the keys of the entries with this field, in order.
+    /// Returns the keys of the rows with this field, in order.
     /// [`Table::rows_by`](crate::Table::rows_by) also returns their values.
     pub fn keys<'a>(
         &self,
@@ -172,7 +181,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         self.entries.prefix(cx, field).map(|entry| entry.map(|(_, key)| key))
     }
 
-    /// Returns the key of the first entry with this field, if there is one.
+    /// Returns the key of the first row with this field, if there is one.
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`], [`Error::MALFORMED_STATE`].
@@ -180,7 +189,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         self.keys(cx, field).next().transpose()
     }
 
-    /// Returns the fields in `bounds`, each with the key of its entry, in order. Reads no values.
+    /// Returns the fields in `bounds`, each with the key of its row, in order. Reads no values.
     pub fn range<'a>(
         &self,
         cx: &'a ReadContext<'_>,
@@ -226,7 +235,7 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         let checked = self.entries.check_entry(key, value)?;
-        // The background work removes the entries that do not fit.
+        // A staged index may still have entries of another type. They are harmless: the background work removes them.
         Some(if self.is_staged { Ok(()) } else { checked })
     }
 }
@@ -238,7 +247,7 @@ fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
     Some(rest)
 }
 
-/// Iterator over entries of a [`Table`](crate::Table), in the order of an [`Index`].
+/// Iterator over rows of a [`Table`](crate::Table), in the order of an [`Index`].
 ///
 /// It has the costs and errors of a [`Range`](crate::Range). It borrows the context, so a loop cannot move a row
 /// and meet it again. To change rows, collect them first.
@@ -268,11 +277,12 @@ struct RowReader<'a> {
     table: Name,
     versions: RowVersions,
     index: Name,
+    /// The function [`row_key`] for the type of the index's field.
     row_key: fn(Name, &[u8]) -> Option<&[u8]>,
 }
 
 impl RowReader<'_> {
-    /// Returns the row, and its size in bytes.
+    /// Returns the row to which an index entry points, and the size of its stored value in bytes.
     fn read<K: Key, V, C: Codec<V>>(&self, entry: &[u8]) -> Result<((K, V), usize)> {
         let stale = || Error::malformed_state(self.index.0, &Malformed::new("an entry has no row"));
         let key = (self.row_key)(self.index, entry).ok_or_else(stale)?;
@@ -301,14 +311,14 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
         Self { cursor: Cursor::new(store, bounds, Parts::Keys), reader, types: PhantomData }
     }
 
-    /// Reverses the order: the largest field comes first. Call this before reading any entry.
+    /// Reverses the order: the largest field comes first. Call this before reading any row.
     #[must_use]
     pub fn descending(mut self) -> Self {
         self.cursor.order = Order::Descending;
         self
     }
 
-    /// Returns the next entries as a [`Page`].
+    /// Returns the next rows as a [`Page`].
     ///
     /// # Errors
     /// As [`Range::page`](crate::Range::page).
@@ -316,7 +326,7 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
         self.read_page(after, limit, None, None)
     }
 
-    /// Returns the next entries for which `keep` returns true.
+    /// Returns the next rows for which `keep` returns true.
     ///
     /// # Errors
     /// As [`Range::page_where`](crate::Range::page_where), which also tells when this panics.
@@ -342,7 +352,7 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
         self.read_page(after, limit, until, None)
     }
 
-    /// As [`Self::page_until`], but only with the items for which `keep` returns true.
+    /// As [`Self::page_until`], but only with the rows for which `keep` returns true.
     ///
     /// # Errors
     /// As [`Range::page_where`](crate::Range::page_where), which also tells when this panics.

@@ -1,5 +1,6 @@
-//! The stored record of a table's background work (`table_background.rs`). Only a table with row
-//! versions, or with a staged index that is being filled, has one.
+//! The stored record of a table's background work (`table_background.rs`). This work converts old rows to
+//! the newest version, and fills *staged* indexes, which cannot be read yet. Only a table with row versions, or with a
+//! staged index that is being filled, has a record.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
 //! A table's part in a deployment: makes its indexes match its rows. The previous version of the
 //! module may have lacked an index, or computed its field differently.
 //!
-//! A *repair* first removes the *stale* entries, which no row has, and then adds the missing ones.
-//! Commands wait while it runs in the preparation of a deployment. So a large table is only sampled
-//! there, if the previous version had the same indexes. A timer then repairs it while commands run.
+//! A *repair* first removes the *stale* index entries, which match no row, and then adds the missing ones.
+//! Commands wait while a deployment runs the repair, which takes long for a large table. So if the previous version had
+//! the same indexes, the deployment only checks samples of such a table. A timer then repairs it while commands run.
 //!
 //! This applies to *readable* indexes. The others are *staged*, and `table_background.rs` fills them.
 
@@ -30,7 +30,7 @@ use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates};
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
 /// Sample from each end of a large table, and of each index: at most 128 entries.
 const SAMPLE: Budget = Budget::new(32 << 10);
-/// Prefix of the timer that compares a large table while commands run. The name of the table follows. The
+/// Prefix of the timer that repairs a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
 const REPAIR_TIMER: &[u8] = b"\0repair\0";
 /// Minimum time between two such timers, which is left to commands.
@@ -49,17 +49,19 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.readable_indexes().next().is_some()
     }
 
+    /// Returns the description by which two versions of the module recognise the same index.
     pub(super) fn describe(&self, index: &dyn TableIndex<K, V>) -> IndexDescription {
         (self.entries.name().0.into(), index.name().into(), index.is_unique())
     }
 
     /// Returns true if the previous version has kept all readable indexes up to date.
-    fn was_kept(&self, previous: &PreviousIndexes) -> bool {
+    fn had_same_indexes(&self, previous: &PreviousIndexes) -> bool {
         self.readable_indexes().all(|index| previous.kept(&self.describe(index)))
     }
 
     /// Shows the stored key of a row in a message.
     pub(super) fn row_text(&self, stored: &[u8]) -> String {
+        // The kind of the collection does not matter for its keys.
         Stored::of_keys::<K>(self.entries.name().0, "").row_text(stored).unwrap_or_default()
     }
 
@@ -75,10 +77,10 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Ok(None);
         }
         let table = self.entries.name();
-        // `from` belongs to the index, or to the table, at which the last step has stopped.
-        let first = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
+        // The repair visits each index, and then the table. The prefix of `from` tells how far it has come.
+        let indexes_done = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
         // Stale entries go first, because they would make a unique field look taken.
-        for index in self.readable_indexes().skip(first) {
+        for index in self.readable_indexes().skip(indexes_done) {
             let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
                 self.remove_if_stale(cx, index, stored, value, budget)
             })?;
@@ -95,7 +97,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         })
     }
 
-    /// Deletes an index entry that no row has.
+    /// Deletes an index entry if it matches no row.
     pub(super) fn remove_if_stale<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -104,7 +106,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Result<()> {
-        // An index entry has no value.
+        // An index entry has no value. So a key with a value belongs to another collection of the same name.
         if !value.is_empty() {
             return Err(name_is_taken(index.name()));
         }
@@ -114,7 +116,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Returns the first pairs of rows that got the same field while this unique index was staged.
+    /// Returns the first pairs of rows that got the same field while this unique index was staged. Each row is given by
+    /// its key, as text.
     pub(super) fn duplicate_rows(
         &self,
         store: Store<'_>,
@@ -154,7 +157,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Returns true if the table has indexes, and comparing them would keep commands waiting for long.
+    /// Returns true if the table has indexes, and repairing them would keep commands waiting too long.
     fn is_large(&self, store: Store<'_>) -> Result<bool> {
         if !self.has_readable_indexes() {
             return Ok(false);
@@ -169,7 +172,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(budget.is_spent())
     }
 
-    /// Returns true if the first and last entries of the table and of its indexes match.
+    /// Returns true if the indexes match the rows, judging by a [`SAMPLE`] from both ends of the table and each index.
     fn samples_match(&self, store: Store<'_>) -> Result<bool> {
         for name in self.names() {
             for order in [Order::Ascending, Order::Descending] {
@@ -180,7 +183,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                     && let Some((key, value)) = entries.next()?
                 {
                     budget.spend(key.len() + value.len());
-                    if self.wrong_index(store, &key, &value, &mut budget).is_some() {
+                    if self.find_mismatched_index(store, &key, &value, &mut budget).is_some() {
                         return Ok(false);
                     }
                 }
@@ -194,8 +197,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.readable_indexes().map(|index| Name(index.name())).chain([self.entries.name()])
     }
 
-    /// Returns the index that lacks an entry for this stored row, or in which this entry is stale.
-    fn wrong_index(
+    /// Checks a stored key, which is an index entry or a row. For a stale entry, returns the name of its index. For a
+    /// row, returns the name of an index that lacks an entry for it.
+    fn find_mismatched_index(
         &self,
         store: Store<'_>,
         key: &[u8],
@@ -237,6 +241,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
+    /// Sets the timer for the next step of the repair. An empty `from` starts at the beginning.
     fn repair_later<M: Module>(&self, cx: &mut Context<'_, M>, from: &[u8]) {
         let due = cx.time().after(REPAIR_PAUSE);
         cx.set_timer([REPAIR_TIMER, self.entries.name().0.as_bytes()].concat(), due, from);
@@ -255,7 +260,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.readable_indexes().filter_map(|index| index.entry(key, &value)).collect()
     }
 
-    /// Returns true if no row has this entry of an index. A row that cannot be decoded keeps its entries.
+    /// Returns true if this index entry matches no row. A row that cannot be decoded keeps its entries.
     fn is_stale(
         &self,
         store: Store<'_>,
@@ -294,7 +299,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         [rows.with_versions(self.entries.versions)].into_iter().chain(indexes).collect()
     }
 
-    /// A staged index counts as kept once it is complete, and has no duplicates.
+    /// Lists the indexes that the next version need not fill. A staged index is among them once it is complete, and has
+    /// no duplicates. While it is being filled, the list marks it as unfinished.
     fn indexes(&self, store: Store<'_>) -> Result<Vec<IndexDescription>> {
         let mut described: Vec<_> =
             self.readable_indexes().map(|index| self.describe(index)).collect();
@@ -343,7 +349,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Result<()> {
-        let Some(index) = self.wrong_index(store, key, value, budget) else { return Ok(()) };
+        let mismatched = self.find_mismatched_index(store, key, value, budget);
+        let Some(index) = mismatched else { return Ok(()) };
         let message = format!(
             "the index {index} does not match its table: give the index a new name, or call migrate \
              on the table in a new state version"
@@ -351,9 +358,11 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         Err(Error::reserved(Error::MALFORMED_STATE, message))
     }
 
-    /// If the previous version has kept an index complete, it can be wrong only because its function
-    /// has changed. Only a comparison of all rows can tell, and commands must not wait for that at each
-    /// deployment. So for a large table with matching samples, a timer compares the rows afterwards.
+    /// Runs a step of the repair during a deployment.
+    ///
+    /// An index that the previous version has kept complete can be wrong only if the function for its field has
+    /// changed. Only a full repair can tell, and commands must not wait for that at each deployment. So a large table
+    /// with matching samples is skipped here, and `activate` leaves its repair to a timer.
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
@@ -361,10 +370,11 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
+        // `from` is empty in the first step.
         if from.is_empty() {
             self.check_row_versions(cx.store())?;
             self.check_staging(cx.store(), previous)?;
-            if self.was_kept(previous)
+            if self.had_same_indexes(previous)
                 && self.is_large(cx.store())?
                 && self.samples_match(cx.store())?
             {
@@ -375,12 +385,13 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     }
 
     fn activate(&self, cx: &mut Context<'_, M>, previous: &PreviousIndexes) -> Result<()> {
+        // A readable index refuses duplicates, so it drops the notes with which it tracked them while it was staged.
         for index in self.readable_indexes().filter(|index| index.is_unique()) {
             duplicates::delete_notes(cx, index.name())?;
         }
-        // The comparison follows the background work.
+        // Start the repair that `prepare` may have skipped. With background work, `on_background_timer` starts it.
         let has_background_work = self.begin_background_work(cx, previous)?;
-        if !has_background_work && self.was_kept(previous) && self.is_large(cx.store())? {
+        if !has_background_work && self.had_same_indexes(previous) && self.is_large(cx.store())? {
             self.repair_later(cx, &[]);
         }
         Ok(())

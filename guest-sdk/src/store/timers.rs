@@ -14,8 +14,8 @@ use crate::store::{Collection, EncodeKey, Key, Name, handle};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
-/// Ask each kind of timers in [`Module::timer`] whether it fired. If that function fails, the cluster
-/// calls it again, so a repeating timer does not get lost.
+/// In [`Module::timer`], call [`Timers::fired`] of each handle to find out whose timer it is. If `Module::timer` fails,
+/// the cluster calls it again, so a repeating timer does not get lost.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -72,7 +72,7 @@ use crate::store::{Collection, EncodeKey, Key, Name, handle};
 /// ```
 pub struct Timers<K> {
     declaration: Declaration,
-    /// An earlier name, whose timers count as these.
+    /// An earlier name of these timers. See [`Timers::alias`].
     alias: Option<Name>,
     types: PhantomData<K>,
 }
@@ -88,18 +88,19 @@ impl<K> Timers<K> {
         Self::declared(Declaration::new(name))
     }
 
-    /// Creates the timers of a collection.
+    /// Creates the timers that a collection uses internally, under its own name.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { declaration, alias: None, types: PhantomData }
     }
 
+    /// With this, `#[module]` lists the timers that have a `#[timer]` function.
     #[doc(hidden)]
     pub const fn __declaration(&self) -> Declaration {
         self.declaration
     }
 
-    /// Renames the timers: those that another version has set under `old_name` fire as these, and can be
-    /// replaced and cancelled. Their keys must have the same type.
+    /// Renames the timers. This handle then also fires, replaces and cancels the timers that another version has set
+    /// under `old_name`. Their keys must have the same type.
     ///
     /// # Panics
     /// As [`Timers::new`].
@@ -122,6 +123,7 @@ impl<K: Key> Timers<K> {
         self.replace(cx, key, due, b"");
     }
 
+    /// Panics if a module with the feature `strict` has no `#[timer]` function for these timers.
     fn assert_handled<M: Module>(&self, cx: &Context<'_, M>) {
         let is_handled =
             M::__DEFINITION.is_some_and(|definition| definition.timers.contains(&self.declaration));
@@ -132,6 +134,8 @@ impl<K: Key> Timers<K> {
         );
     }
 
+    /// Sets a timer, and cancels the one that has this key under the old name. `payload` is empty, unless the timer
+    /// repeats. Then it is the interval in microseconds.
     pub(super) fn replace<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -150,10 +154,10 @@ impl<K: Key> Timers<K> {
     ///
     /// If the cluster was down for several intervals, the timer fires only once for them.
     pub fn repeat<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, interval: Duration) {
-        let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(1);
+        let interval_us = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(1);
         let due = cx.time().after(interval);
         self.assert_handled(cx);
-        self.replace(cx, key, due, &micros.to_be_bytes());
+        self.replace(cx, key, due, &interval_us.to_be_bytes());
     }
 
     /// Cancels the timer with this key, if it is set.
@@ -161,7 +165,7 @@ impl<K: Key> Timers<K> {
         self.names().for_each(|name| cx.cancel_timer(name.key(key)));
     }
 
-    /// Returns the key of a timer that fired, or `None` if it is of another kind. Sets a repeating
+    /// Returns the key of a timer that fired, or `None` if the timer belongs to another handle. Sets a repeating
     /// timer again.
     ///
     /// # Errors
@@ -177,16 +181,17 @@ impl<K: Key> Timers<K> {
         let key = name.decode_key(timer.key)?;
         // The payload of a repeating timer is its interval, in microseconds.
         if !timer.payload.is_empty() {
-            let interval = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
+            let interval_us = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
                 Error::malformed_state(
                     self.declaration.name.0,
                     &Malformed::new("a timer of another kind"),
                 )
             })?;
-            let missed =
-                cx.time().as_micros().saturating_sub(timer.due.as_micros()) / interval.max(1);
-            let pause = Duration::from_micros(interval.saturating_mul(missed + 1));
-            cx.set_timer(self.declaration.name.key(&key), timer.due.after(pause), timer.payload);
+            // Count from the time at which the timer was due, and skip the intervals that have passed since then.
+            let late_us = cx.time().as_micros().saturating_sub(timer.due.as_micros());
+            let missed_intervals = late_us / interval_us.max(1);
+            let delay = Duration::from_micros(interval_us.saturating_mul(missed_intervals + 1));
+            cx.set_timer(self.declaration.name.key(&key), timer.due.after(delay), timer.payload);
         }
         Ok(Some(key))
     }
@@ -194,7 +199,8 @@ impl<K: Key> Timers<K> {
 
 handle!(Timers<K>, |this| this.declaration);
 
-/// Lets a deployment compare the timers. `#[module]` lists those of its `#[timer]` functions by itself.
+/// Lets a deployment compare the names and key types of the timers between two versions. `#[module]` lists the timers
+/// of its `#[timer]` functions automatically.
 impl<K: Key, M: Module> Collection<M> for Timers<K> {
     /// Timers store no entries, so their name is free for a collection.
     fn name(&self) -> &'static str {

@@ -67,9 +67,10 @@ pub struct Topics<T> {
     types: PhantomData<T>,
 }
 
-/// First field of the keys with a topic and then a session.
+// Each subscription is stored twice. The first field tells the two kinds of keys apart.
+/// `(BY_TOPIC, topic, session)` finds the subscribers of a topic.
 const BY_TOPIC: bool = false;
-/// First field of the keys with a session and then a topic.
+/// `(BY_SESSION, session, topic)` finds the topics of a session.
 const BY_SESSION: bool = true;
 
 impl<T> Topics<T> {
@@ -145,7 +146,7 @@ impl<T: Key + Clone> Topics<T> {
         cx: &'a ReadContext<'_>,
         topic: &T,
     ) -> impl Iterator<Item = Result<SessionId>> + use<'a, T> {
-        // Without a copy of the topic, because a module may publish at every command.
+        // `by_topic().prefix(..)` would clone the topic. Avoid that, because a module may publish at every command.
         let name = self.declaration.name;
         let bounds = Bounds::of_prefix(name, &(BY_TOPIC, topic));
         let subscriptions =
@@ -190,6 +191,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
         Some(self.declaration.name.key(&BY_SESSION))
     }
 
+    /// Removes a batch of the subscriptions of an ended session. Returns true if none is left.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let topics: Vec<T> =
             self.topics(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;

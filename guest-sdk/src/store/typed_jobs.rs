@@ -4,6 +4,9 @@
 //! With plain [`Jobs`], the author writes the commands with which workers report. Here the library
 //! takes the reports (`work.rs`), and calls the author's `#[job_done]` or `#[job_failed]` function.
 //! Both kinds share `job_scheduler.rs`.
+//!
+//! If the author's function fails, the report fails with it. The worker then repeats the report with the flag `later`.
+//! The library only stores such a report, and a timer calls the function until it succeeds.
 
 use std::any::{Any, TypeId};
 use std::marker::PhantomData;
@@ -69,6 +72,7 @@ use crate::{Json, log, wire};
 /// ```
 pub struct TypedJobs<J, R = ()> {
     jobs: Jobs<J>,
+    /// The name of the only client that may take the jobs. `None` allows any.
     worker: Option<&'static str>,
     attempts: u32,
     lease_seconds: u32,
@@ -90,18 +94,18 @@ pub trait JobsInterface<M: Module> {
 #[derive(Debug)]
 pub struct DoneJob {
     collection: &'static str,
-    /// A `(Job<J>, R)`, until the jobs with this name take it.
+    /// A `(Job<J>, R)`, until the [`TypedJobs`] with the name `collection` take it out.
     values: Option<Box<dyn Any>>,
 }
 
-/// An attempt or a report, without its tag.
+/// A request to a worker or its report, without the wrapper `{"quorate.jobs.NAME":..}`, the *tag*.
 pub(crate) struct Untagged<'a, M: Module> {
     /// The jobs that the tag names.
     pub(crate) jobs: &'static dyn JobsInterface<M>,
     pub(crate) content: &'a [u8],
 }
 
-/// Returns `None` unless a command or request belongs to typed jobs of this module.
+/// Removes the tag from a command or request. Returns `None` unless it belongs to typed jobs of this module.
 pub(crate) fn untag<M: Module>(message: &[u8]) -> Option<Untagged<'_, M>> {
     if !message.starts_with(work::TAG.as_bytes()) {
         return None;
@@ -123,6 +127,7 @@ impl<J, R> TypedJobs<J, R> {
     /// Unless the name has 1 to 64 of `a-z`, `0-9` and `-`. In a `const`, this is a compile-time error.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
+        // Skip all allowed characters. A `const fn` cannot use an iterator.
         let mut rest = name.as_bytes();
         while let [b'a'..=b'z' | b'0'..=b'9' | b'-', tail @ ..] = rest {
             rest = tail;
@@ -171,10 +176,12 @@ impl<J, R> TypedJobs<J, R> {
         self.jobs.records.name.0
     }
 
+    /// The idempotency key of each job, under `(KEY, id)`.
     fn keys(&self) -> Map<(u8, u64), String, Raw> {
         Map::declared(self.jobs.records.declaration)
     }
 
+    /// The results that the `#[job_done]` function has not taken yet, under `(RESULT, id)`.
     fn results(&self) -> Map<(u8, u64), R> {
         Map::declared(self.jobs.records.declaration)
     }
@@ -216,7 +223,8 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
             ..Job::new(self.jobs.records.typed_capability(), payload)
         };
         atomically(cx, |cx| self.scheduler(cx).assign_or_wait(job))?;
-        // A restored backup must have the key, even if it is from before the first attempt.
+        // Generate the key now, and not at the first attempt. Otherwise a cluster that is restored from a backup of
+        // this moment would send the job with a different key.
         self.ensure_key(cx, id)?;
         Ok(id)
     }
@@ -231,7 +239,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         Ok(Some(job))
     }
 
-    /// Takes the job and its result out of `done`, if they belong to these jobs.
+    /// Takes the job and its result out of `done`, if they belong to these jobs. The code of `#[module]` calls this.
     #[doc(hidden)]
     pub fn __done(&self, done: &mut DoneJob) -> Option<(Job<J>, R)> {
         if done.collection != self.own_name() {
@@ -241,7 +249,8 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         values.downcast().ok().map(|values| *values)
     }
 
-    /// Reads a request for a worker. Returns `None` if it is not an attempt at one of these jobs.
+    /// For workers in the client and the simulator: decodes a request. Returns `None` if it is not an attempt at one of
+    /// these jobs. The inner error means that the payload is not a `J`.
     #[doc(hidden)]
     pub fn __attempt(&self, request: &[u8]) -> Option<(JobAttempt, Result<J, JobError>)> {
         #[derive(Deserialize)]
@@ -254,9 +263,10 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         Some((attempt, payload.map_err(JobError::from)))
     }
 
-    /// Returns the reports with which a worker ends an attempt.
+    /// For the same workers: returns the reports that end an attempt.
     #[doc(hidden)]
     pub fn __reports(&self, job: u64, result: Result<R, JobError>) -> JobReports {
+        // `JobReports` takes a list of candidates for the result, as raw JSON. A typed result is the only candidate.
         let encode = |result| Ok(vec![serde_json::from_slice(&to_json(&result)?)?]);
         JobReports::new(self.own_name(), job, result.and_then(encode))
     }
@@ -276,7 +286,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         job: Job<J>,
         report: &Report,
     ) -> Result<()> {
-        // A program or a webhook may answer although the module wants no result.
+        // A worker that runs a program or calls a webhook may send a result although `R` is `()`. Ignore that result.
         let wants_result = TypeId::of::<R>() != TypeId::of::<()>();
         let json = match &report.result {
             Some(json) if wants_result => json.get(),
@@ -309,12 +319,14 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         mut job: Job<J>,
         report: &Report,
     ) -> Result<()> {
+        // Make this attempt the last one.
         if report.outcome == Outcome::GivenUp {
             job.attempts_left = 1;
         }
         if !report.later {
             return self.scheduler(cx).fail(session, job, &report.error);
         }
+        // The function with `#[job_failed]` has failed before. Count the attempt, and leave the rest to the timer.
         job.attempts_left = job.attempts_left.saturating_sub(1);
         self.scheduler(cx).postpone(session, job, &report.error)
     }
@@ -332,6 +344,7 @@ impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
     fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()> {
         let Job { id, attempt, lease_seconds, .. } = &job;
         let key = self.ensure_key(cx, *id)?;
+        // A worker may ask to confirm each job before the attempt counts. It then gets the job as an *offer*.
         let offer = if worker.offers.is_some() { r#""offer":true,"# } else { "" };
         let head = format!(
             r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},{offer}"payload":"#
@@ -374,6 +387,7 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     }
 }
 
+/// Decodes a worker's result. Fails if that would round a number, or in a strict module if it would drop a field.
 fn read_result<M: Module, R: Payload>(json: &[u8]) -> Result<R, Malformed> {
     let result = from_json(json)?;
     check_numbers(json, &result)?;
@@ -410,6 +424,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         Some(self.jobs.records.workers_prefix())
     }
 
+    /// Adds a new session as a worker, if it asks for these jobs.
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
@@ -420,16 +435,18 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         if capabilities.get(WORK_ON).is_none_or(|wanted| wanted != name) {
             return Ok(false);
         }
+        // The node sets `quorate.client` to the name of an authenticated client.
         if let (Some(worker), Some(client)) = (self.worker, capabilities.get("quorate.client"))
             && worker != client
         {
             let text = format!("only the client {worker} may work on {name}");
             return Err(Error::reserved(Error::FORBIDDEN, text));
         }
-        let mut own = capabilities.clone();
-        own.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
+        // The scheduler matches jobs against each capability that it gets. Typed jobs need only `WORK_ON`.
+        let mut relevant = capabilities.clone();
+        relevant.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
         let confirms = capabilities.contains_key(CONFIRMS_CAPABILITY);
-        self.scheduler(cx).begin(session, &own, confirms)
+        self.scheduler(cx).begin(session, &relevant, confirms)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {

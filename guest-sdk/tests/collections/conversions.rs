@@ -1,4 +1,7 @@
 //! Migrations that convert a table or map with one call.
+//!
+//! Version `One` of a shop stores euros, and version `Two` cents. The argument of the deployment selects what the
+//! migration of `Two` does, including several mistakes.
 
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
@@ -10,6 +13,7 @@ const BY_CENTS: Index<u64, u32, Price> = Index::unique("by-price", |price| Some(
 const STOCK: Map<u32, u64> = Map::new("stock");
 /// Number of times that the code after the conversions has run.
 const RUNS: Sequence = Sequence::new("runs");
+/// The migration sets this timer. When it fires, it sets `RUNS` to 99.
 const SALE: Timers<()> = Timers::new("sale");
 
 #[derive(Serialize, Deserialize)]
@@ -17,6 +21,7 @@ struct Price {
     cents: u64,
 }
 
+/// The id and the cents of each article, the sum of the stock, and `RUNS`.
 type Contents = (Vec<(u32, u64)>, u64, u64);
 
 struct One;
@@ -55,28 +60,34 @@ impl Two {
     fn up(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
         let in_cents = |euros: u64| Price { cents: 100 * euros };
         match step.argument {
+            // Converts the same table twice in one migration.
             b"two versions" => {
                 EUROS.migrate(cx, |euros: u64| 10 * euros)?;
                 PRICES.migrate(cx, |dimes: u64| Price { cents: 10 * dimes })?;
             }
+            // After the table, the migration takes its own steps, of 700 entries each.
             b"own steps" => {
                 PRICES.migrate(cx, in_cents)?;
                 assert_eq!(step.number == 0, step.cursor.is_empty());
                 return STOCK
                     .migrate_step(cx, step, 700, |cx, id, n| STOCK.insert(cx, &id, &(2 * n)));
             }
+            // Mistake: writes before the conversion.
             b"write first" => {
                 RUNS.next(cx)?;
                 PRICES.migrate(cx, in_cents)?;
             }
+            // Mistake: drops the error with which `migrate` asks for another step.
             b"ignore pause" => {
                 drop(PRICES.migrate(cx, in_cents));
                 RUNS.next(cx)?;
             }
+            // Mistake: drops the error of a row that cannot be converted.
             b"ignore failure" => drop(PRICES.try_migrate(cx, |_, id, euros| match id {
                 2 => Err(Error::new(1, "no price")),
                 _ => Ok(in_cents(euros)),
             })),
+            // Mistake: gives two rows the same price, although the index is unique.
             b"twins" => PRICES.migrate(cx, |euros: u64| Price { cents: euros / 2 })?,
             _ => PRICES.migrate(cx, in_cents)?,
         }

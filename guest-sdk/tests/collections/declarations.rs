@@ -1,9 +1,12 @@
-//! Mistakes in a module's list of collections: a name that is used twice, or a handle that is not
-//! listed. The last test migrates a `SessionMap`, and gives it keys of the author's own types.
+//! Mistakes in a module's list of collections: a name that is used twice, or a *handle*, the constant
+//! for a collection, that is not listed.
+//!
+//! The last test migrates a `SessionMap`, and gives it keys of the author's own types.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{Failure, Sim};
 
+// Several of these constants share a name on purpose.
 const QUOTAS: Map<String, u64> = Map::new("limits");
 const COPIED: Map<String, u64> = Map::new("limits");
 const UNLISTED: Sequence = Sequence::new("unlisted");
@@ -37,6 +40,7 @@ struct Book;
 
 #[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
 impl Book {
+    // `what` names the mistake to make. Any other word makes none.
     #[command]
     fn try_use(cx: &mut Context<Self>, what: String) -> Result<()> {
         match &*what {
@@ -133,6 +137,7 @@ const OLD_GUESTS: SessionMap<String, String> = SessionMap::new("guests");
 const OLD_SEATS: Set<(u8, i16)> = Set::new("seats");
 const GUESTS: SessionMap<Room, (String, Since)> = SessionMap::new("guests");
 const SEATS: Set<Seat> = Set::new("seats");
+/// Looks like a time, but must stay a `Since::Text`.
 const TEXT: &str = "2020-01-02T03:04:05Z";
 
 struct OldHotel;
@@ -173,12 +178,14 @@ impl Hotel {
 fn session_map_is_migrated_and_own_keys_take_over_the_data() -> Result<(), Failure> {
     let mut sim = Sim::native::<OldHotel>();
     let ann = sim.session(&[]);
+    // A seat that is not a number fails to parse, and `?` gives that error the code `OTHER`.
     assert_eq!(sim.by(ann).enter("attic", "front").unwrap_err().code(), Some(Error::OTHER));
     sim.by(ann).enter("attic", "7")?;
     sim.by(ann).enter("cellar", "-2")?;
     let mut sim = sim.upgrade_to::<Hotel>(b"").unwrap();
     assert_eq!(sim.seats()?, [Seat { row: 1, number: -2 }, Seat { row: 1, number: 7 }]);
     assert_eq!(sim.guest(Room("attic".to_owned()))?, Some((ann, "7".to_owned(), true)));
+    // The same text also stays a `Since::Text` if it is decoded from plain JSON.
     let sent = format!("{TEXT:?}");
     assert_eq!(Json::decode(sent.as_bytes()), Ok(Since::Text(TEXT.to_owned())));
     sim.expire(ann);

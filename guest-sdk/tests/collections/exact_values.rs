@@ -34,7 +34,9 @@ impl Exact {
         let session = cx.require_session()?;
         let results = [
             OFFER.set(cx, &Offer { price: f64::NAN }),
+            // A slice has a different encoding than the array that the set expects.
             HASHES.insert(cx, &b"abcd"[..]).map(drop),
+            // In JSON, `Some(())` is `null`, which would be read as `None`.
             CHOICES.insert(cx, session, &1, &Some(())).map(drop),
             JOBS.submit(cx, Job::new("a=1", Some(()))).map(drop),
         ];
@@ -115,6 +117,7 @@ fn infinite_result_fails_the_command() {
 #[test]
 fn argument_that_would_be_rounded_is_refused() {
     let mut sim = Sim::native::<Exact>();
+    // The four values are read as any JSON, a decimal, a float and a `u128`.
     let mut echo = |json: &str| {
         let answer = sim.query_bytes(format!(r#"{{"echo":[{json}]}}"#).as_bytes());
         answer.map(|json| String::from_utf8(json).unwrap()).map_err(|failure| failure.to_string())
@@ -147,10 +150,12 @@ fn client_does_not_send_an_option_that_would_be_lost() {
 #[test]
 fn filter_that_skips_too_much_shows_no_skipped_key() {
     let mut sim = Sim::native::<Exact>();
+    // `fill` takes a range of ids and their owner, and `notes` filters by owner. A filter may skip 10,000 rows.
     sim.fill(0, 1, 1).unwrap();
     sim.fill(1, 5001, 2).unwrap();
     assert_eq!(sim.notes(3, None), Ok(Page { items: vec![], next: None }));
     sim.fill(5001, 10_002, 2).unwrap();
+    // The cursor of the id 0, which is the only note of this owner.
     let next = Some("00000000".to_owned());
     assert_eq!(sim.notes(1, None), Ok(Page { items: vec![0], next }));
     let failure = sim.query_bytes(br#"{"notes":{"owner":1,"after":"00000000"}}"#).unwrap_err();

@@ -1,10 +1,14 @@
 //! A call of a collection that fails changes nothing, even if the module handles the error.
+//!
+//! Each of the `CASES` runs in a command that swallows the error, so that the host does not undo anything. The sizes
+//! are chosen around the limits: 1024 bytes for a stored key, 1 MiB for a value, and 128 KiB for a job.
 
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
 
+/// The field of the index `FIRST`, that of the unique index `SECOND`, and the rest.
 type Row = (String, String, Text);
 
 const ITEM: Item<Text> = Item::new("item");
@@ -51,7 +55,13 @@ fn huge() -> Text {
     Text(long(1 << 20))
 }
 
-fn row(cx: &mut Context<Tested>, key: &str, first: &str, second: &str, rest: Text) -> Result<()> {
+fn insert_row(
+    cx: &mut Context<Tested>,
+    key: &str,
+    first: &str,
+    second: &str,
+    rest: Text,
+) -> Result<()> {
     TABLE.insert(cx, &key.to_owned(), &(first.to_owned(), second.to_owned(), rest))
 }
 
@@ -63,7 +73,7 @@ fn submit(cx: &mut Context<Tested>, capability: &str, payload: Text) -> Result<(
     JOBS.submit(cx, Job { attempts_left: 1, ..Job::new(capability, payload) }).map(drop)
 }
 
-/// A call, and the code with which it fails.
+/// An error code, and a call that must fail with it.
 type Case = (u32, fn(&mut Context<Tested>) -> Result<()>);
 
 const CASES: &[Case] = &[
@@ -79,24 +89,25 @@ const CASES: &[Case] = &[
     (Error::NO_MIGRATION, |cx| MAP.migrate(cx, |_: Text| text("new"))),
     (Error::KEY_TOO_LONG, |cx| SET.insert(cx, &long(1024)).map(drop)),
     (Error::SEQUENCE_EXHAUSTED, |cx| NUMBERS.next(cx).map(drop)),
-    (Error::VALUE_TOO_LARGE, |cx| row(cx, "new", "c", "c", huge())),
-    (Error::VALUE_TOO_LARGE, |cx| row(cx, "a", "c", "c", huge())),
-    (Error::NOT_ENCODABLE, |cx| row(cx, "a", "c", "c", text("bad"))),
-    (Error::KEY_TOO_LONG, |cx| row(cx, "a", "c", &long(1019), text(""))),
-    (Error::KEY_TOO_LONG, |cx| row(cx, &long(1015), "c", "c", text(""))),
-    (Error::NOT_UNIQUE, |cx| row(cx, "a", "c", "b", text(""))),
+    (Error::VALUE_TOO_LARGE, |cx| insert_row(cx, "new", "c", "c", huge())),
+    (Error::VALUE_TOO_LARGE, |cx| insert_row(cx, "a", "c", "c", huge())),
+    (Error::NOT_ENCODABLE, |cx| insert_row(cx, "a", "c", "c", text("bad"))),
+    (Error::KEY_TOO_LONG, |cx| insert_row(cx, "a", "c", &long(1019), text(""))),
+    (Error::KEY_TOO_LONG, |cx| insert_row(cx, &long(1015), "c", "c", text(""))),
+    (Error::NOT_UNIQUE, |cx| insert_row(cx, "a", "c", "b", text(""))),
     (Error::VALUE_TOO_LARGE, |cx| lock(cx, "a", &huge())),
     (Error::NOT_ENCODABLE, |cx| lock(cx, "a", &text("bad"))),
     // Only the key with the session is too long.
     (Error::KEY_TOO_LONG, |cx| lock(cx, &long(1010), &text(""))),
     (Error::KEY_TOO_LONG, |cx| TOPICS.subscribe(cx, cx.require_session()?, &long(1010)).map(drop)),
     (Error::NOT_ENCODABLE, |cx| TOPICS.publish(cx, &"a".to_owned(), &text("bad"))),
+    // No worker has the capability `nobody=1`, so such a job would wait. One with `free=1` would be sent at once.
     (Error::INVALID_CAPABILITY, |cx| submit(cx, "none", text(""))),
     (Error::VALUE_TOO_LARGE, |cx| submit(cx, "nobody=1", Text(long(128 << 10)))),
     (Error::VALUE_TOO_LARGE, |cx| submit(cx, "free=1", Text(long(128 << 10)))),
     (Error::NOT_ENCODABLE, |cx| submit(cx, "nobody=1", text("bad"))),
     (Error::NOT_ENCODABLE, |cx| submit(cx, "free=1", text("unsendable"))),
-    // The worker would get the unsendable job next.
+    // Job 1 is running, and the unsendable job 2 waits. Ending job 1 in any way would send job 2 to the worker.
     (Error::NOT_ENCODABLE, |cx| JOBS.finish(cx, 1).map(drop)),
     (Error::NOT_ENCODABLE, |cx| JOBS.fail(cx, 1, "")),
     (Error::NOT_ENCODABLE, |cx| JOBS.cancel(cx, 1).map(drop)),
@@ -117,8 +128,8 @@ impl Tested {
         MAP.insert(cx, "a", &text(""))?;
         MAP.insert(cx, &long(1010), &text(""))?;
         NUMBERS.continue_after(cx, u64::MAX)?;
-        row(cx, "a", "a", "a", text(""))?;
-        row(cx, "b", "b", "b", text(""))?;
+        insert_row(cx, "a", "a", "a", text(""))?;
+        insert_row(cx, "b", "b", "b", text(""))?;
         TOPICS.subscribe(cx, cx.require_session()?, &"a".to_owned())?;
         submit(cx, "busy=1", text(""))?;
         submit(cx, "busy=1", text("unsendable"))
@@ -153,10 +164,11 @@ fn failed_call_leaves_no_write_request_or_timer() {
     for (number, (code, _)) in CASES.iter().enumerate() {
         assert_eq!(sim.by(busy).try_case(number), Ok(Some(*code)), "case {number}");
         assert!(sim.state() == before, "case {number} has written");
+        // The busy worker still has only the first job of `fill`, and the free one has none.
         let requests = [busy, free].map(|worker| sim.requests_bytes(worker).len());
         assert_eq!(requests, [1, 0], "case {number}");
     }
-    // The lease of the first job still ends, and then fails at the second one.
+    // The lease of the first job still ends. Its timer then fails, because the second job cannot be sent.
     sim.advance(Duration::from_secs(60));
     assert_eq!(sim.failed_hooks().len(), 1);
 }

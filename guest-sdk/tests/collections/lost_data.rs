@@ -75,7 +75,8 @@ impl<J> From<Job<J>> for Request {
     }
 }
 
-/// Defines a version with these options, timers and functions.
+/// Defines a version of the module: `version!(Name(options of #[module]) TIMERS { functions })`. `TIMERS` is optional,
+/// and gets a function that logs "reminded".
 macro_rules! version {
     ($name:ident($($option:tt)*) $($timers:ident)? { $($function:tt)* }) => {
         struct $name;
@@ -105,8 +106,11 @@ version!(First(collections(CARDS, IDS, MAILS)) REMINDERS {
         IDS.next(cx).map(drop)
     }
 });
+// Lacks the remarks, the ids, the mails and the reminders.
 version!(Bare(collections(TITLES)) {});
+// Lacks the same, and says so.
 version!(Dropping(collections(TITLES), dropped("cards.remark", "ids", "mails", "reminders")) {});
+// Reads the keys as signed numbers, and the sequence as an item.
 version!(Retyped(collections(SIGNED_CARDS, ID_ITEM, MAILS)) SIGNED_REMINDERS {});
 version!(WithRank(collections(RANKED, IDS, MAILS, NUMBERS)) REMINDERS {
     #[command]
@@ -130,6 +134,7 @@ version!(Renamed(state_version = 2, collections(NUMBERS, LETTERS)) DEADLINES {
         Ok((NUMBERS.next(cx)?, LETTERS.get(cx, 1)?.unwrap().payload.title))
     }
 });
+// The next three versions each make a change that their migration does not cover.
 version!(HalfMigrated(state_version = 2, collections(TITLES, NUMBERS, MAILS)) REMINDERS {
     #[migrate(from = 1)]
     fn rename(cx: &mut Context<Self>) -> Result<()> {
@@ -149,6 +154,7 @@ version!(OnlyName(state_version = 2, collections(SIGNED_NOTES, IDS, MAILS)) REMI
     }
 });
 
+// Renames `ids` to `numbers`, in which `WithRank` has data already.
 version!(Merging(state_version = 2, collections(CARDS, NUMBERS, MAILS)) REMINDERS {
     #[migrate(from = 1)]
     fn rename(cx: &mut Context<Self>) -> Result<()> {
@@ -156,6 +162,7 @@ version!(Merging(state_version = 2, collections(CARDS, NUMBERS, MAILS)) REMINDER
     }
 });
 
+// The next two migrations read the cards as `Title`, and so lose the remarks.
 version!(Forgetful(state_version = 2, collections(DATED, IDS, MAILS)) REMINDERS {
     #[migrate(from = 1)]
     fn convert(cx: &mut Context<Self>) -> Result<()> {
@@ -168,7 +175,9 @@ version!(Shortening(state_version = 2, collections(TITLES, IDS, MAILS)) REMINDER
         TITLES.migrate(cx, |old: Title| Title { title: old.title.to_uppercase() })
     }
 });
+// Replaces `remark` with a field whose default happens to equal the only remark.
 version!(WithLabel(collections(LABELLED, IDS, MAILS)) REMINDERS {});
+// Follows `Dropping`, and uses the names `cards.remark` and `ids` again.
 version!(Reusing(collections(CARDS, IDS)) {});
 version!(Timed(collections(TIMES)) {
     #[command]
@@ -178,6 +187,7 @@ version!(Timed(collections(TIMES)) {
 });
 version!(Untimed(collections(ANY_TIMES)) {});
 
+/// Starts `First` with the cards 11 and 12, a reminder for each, one mail and one id. Only card 12 has a remark.
 fn filled() -> Sim<First> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
@@ -240,6 +250,7 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
         sim.rank(rank).unwrap();
         sim
     };
+    // 0 is the default of the field, so nothing is lost.
     with_rank(0).upgrade_to::<First>(b"").unwrap();
     let expected =
         "cards.rank: the new module lacks this field, and would erase its values, at the key 11";
@@ -255,6 +266,7 @@ fn sequences_jobs_and_timers_can_be_renamed() {
     let mut sim = filled().upgrade_to::<Renamed>(b"").unwrap();
     assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
     assert!(sim.state().keys().all(|key| key.starts_with(b"letters\0") || key == b"numbers\0"));
+    // `take_next` has cancelled one of the two reminders, by their new name.
     sim.advance(HOUR);
     assert_eq!(sim.logged().iter().filter(|(_, line)| line == "reminded").count(), 1);
 }
@@ -283,6 +295,7 @@ fn dropped_data_does_not_come_back_under_its_name() {
     ];
     let dropped = || filled().upgrade_to::<Dropping>(b"").unwrap();
     assert_eq!(changes(&refusal::<_, Reusing>(dropped())), expected);
+    // A rollback to the module that wrote the data is accepted.
     dropped().upgrade_to::<First>(b"").unwrap();
 }
 
@@ -311,7 +324,8 @@ fn migration_covers_only_what_it_converts() {
     }
 }
 
-/// `M` as the library of release 0.1.2 builds it, which ignores the tags from 16 on.
+/// `M` as the library of release 0.1.2 builds it. Such a module has no *description* of its stored types, because it
+/// ignores the calls with which the host asks for them.
 struct Released<M>(M);
 
 impl<M: Module> Module for Released<M> {
@@ -335,8 +349,10 @@ impl<M: Module> Module for Released<M> {
 impl<M: ExportedModule> ExportedModule for Released<M> {
     const MANIFEST: &'static [u8] = M::MANIFEST;
     const __RUN: fn(&dyn Host, Export, &[u8]) -> Vec<u8> = |host, export, input| {
+        // The tag is the byte of an input that says which call it is.
         const TAG_OFFSET: usize = 53;
-        let is_unknown = export == Export::Apply && input[TAG_OFFSET] >= 16;
+        const FIRST_UNKNOWN_TAG: u8 = 16;
+        let is_unknown = export == Export::Apply && input[TAG_OFFSET] >= FIRST_UNKNOWN_TAG;
         // The byte 0 is a success without a response.
         if is_unknown { vec![0] } else { M::__RUN(host, export, input) }
     };

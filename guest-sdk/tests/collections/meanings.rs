@@ -18,12 +18,12 @@ macro_rules! version {
     };
 }
 
-/// Defines a Rust module with one version of a book of accounts. Its parameters are the default plan,
-/// the default number of seats, the type of the balance, and when the plan is not written. Rows leave
-/// out default values, so a different default changes their meaning.
+/// Defines `mod $module` with `Book`, one version of a book of accounts. The parameters are the default plan, the
+/// default number of seats, the type of the balance, and optionally the attribute that leaves out a default plan.
+/// A stored row lacks the fields that have their default, so a different default changes its meaning.
 ///
-/// The inner module `upgraded` reads the same rows through an upgrade that changes nothing.
-macro_rules! defaults {
+/// `upgraded::Book` has the same type of rows, but reads them through an upgrade that changes nothing.
+macro_rules! book_version {
     ($module:ident, $plan:ident, $seats:literal, $balance:ty $(, $skip:meta)?) => {
         mod $module {
             use super::*;
@@ -59,6 +59,7 @@ macro_rules! defaults {
             version!(Book(collections(ACCOUNTS)) {
                 #[init]
                 fn init(cx: &mut Context<Self>) -> Result<()> {
+                    // An `f64` cannot hold this number exactly.
                     let balance = "20000000000000000001".parse().unwrap();
                     ACCOUNTS.insert(cx, &1, &Account { plan: plan(), seats: seats(), balance })
                 }
@@ -86,13 +87,15 @@ enum Plan {
     Paid,
 }
 
-defaults!(first, Free, 10, u128, skip_serializing_if = "is_plan");
-defaults!(same, Free, 10, i128);
-defaults!(paid, Paid, 10, u128, skip_serializing_if = "is_plan");
-defaults!(paid_and_written, Paid, 10, u128);
-defaults!(more_seats, Free, 20, u128, skip_serializing_if = "is_plan");
-defaults!(rounded, Free, 10, f64, skip_serializing_if = "is_plan");
+// The tests start with `first`. Only `same` reads its row with the same meaning.
+book_version!(first, Free, 10, u128, skip_serializing_if = "is_plan");
+book_version!(same, Free, 10, i128);
+book_version!(paid, Paid, 10, u128, skip_serializing_if = "is_plan");
+book_version!(paid_and_written, Paid, 10, u128);
+book_version!(more_seats, Free, 20, u128, skip_serializing_if = "is_plan");
+book_version!(rounded, Free, 10, f64, skip_serializing_if = "is_plan");
 
+/// Checks that the deployment of `N` is refused with a message that contains `expected`.
 #[track_caller]
 fn assert_refused<N: ExportedModule>(sim: Sim<impl Sized>, expected: &str) {
     let refusal = sim.upgrade_to::<N>(b"").map(drop).unwrap_err().why.to_string();
@@ -155,8 +158,10 @@ mod books {
     version!(Split(state_version = 2, collections(PEOPLE, PHONES, TAGS)) {
         #[migrate(from = 1)]
         fn split(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
-            CONTACTS.migrate_step(cx, step, 2, |cx, id, Contact { name, phone, tags }| {
-                if id != 2 || step.argument != b"forget one" {
+            let rows_per_step = 2;
+            CONTACTS.migrate_step(cx, step, rows_per_step, |cx, id, Contact { name, phone, tags }| {
+                let forgets_phone = id == 2 && step.argument == b"forget one";
+                if !forgets_phone {
                     PHONES.insert(cx, &id, &phone)?;
                 }
                 for tag in tags {
@@ -167,6 +172,8 @@ mod books {
         }
     });
 
+    // The state versions 1, 2 and 3 count euros, cents and mills. A deployment runs only one migration. So `Mills`
+    // cannot follow `Euros`, but `MillsAtOnce` can.
     version!(Euros(collections(FUNDS)) {});
     version!(Mills(state_version = 3, collections(FUNDS)) {
         #[migrate(from = 1)]
@@ -220,7 +227,8 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
 }
 
-/// Versions whose values are easy to confuse: small numbers that also occur as ids, an enum and a UUID.
+/// Versions that lose a value in a way that is easy to miss. The ages also occur as ids, so they seem to have moved to
+/// the field `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that might pass for them.
 mod clinics {
     use super::*;
 

@@ -14,6 +14,7 @@ fn number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn collections_behave_like_a_plain_map() {
+    // By default, the simulator runs each command twice to check that it is deterministic.
     let checks = Checks { twice: false, ..Checks::default() };
     let mut sim = Sim::builder().checks(checks).native::<module::Model>().unwrap();
     let session = sim.session(&[]);

@@ -1,5 +1,7 @@
 //! Pages with a fixed end, `until`, as live queries use them: while rows come and go, the pages must
 //! neither overlap nor leave a gap. `guest-js/tests/pages.test.ts` expects the same cursors.
+//!
+//! The query `list` takes a view, `after` and `until`. The limit of a page is 2, and a cursor is an id in hexadecimal.
 
 use std::collections::BTreeSet;
 
@@ -64,6 +66,7 @@ fn live_pages_have_neither_gaps_nor_repeats() {
         let mut ends = vec![None];
         let mut random = 7_u64;
         for _ in 0..60 {
+            // The Park-Miller generator.
             random = random * 48_271 % 0x7fff_ffff;
             let id = (random % 32) as u8;
             sim.toggle(id).unwrap();

@@ -46,6 +46,7 @@ fn one() -> u32 {
     1
 }
 
+/// A value of the type before the change, or after it.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum Side<Old, New> {
@@ -53,7 +54,8 @@ enum Side<Old, New> {
     New(New),
 }
 
-/// Defines the enums `Change` and `Leaf`, the changed value. Each line has these parts:
+/// Defines two enums with a variant for each line: `Change` names the change, and `Leaf` holds a value of its old or
+/// its new type. Each line has these parts:
 ///
 /// 1. the name of the change, and the old and the new type;
 /// 2. an old value, built from the number `n`;
@@ -72,10 +74,12 @@ macro_rules! changes {
 
         #[allow(unused_variables, reason = "not each change needs both")]
         impl Change {
+            /// Returns the old value.
             fn value(self, $n: u32) -> Leaf {
                 match self { $(Self::$name => Leaf::$name(Side::Old($value))),* }
             }
 
+            /// Returns true if the new type has read `leaf` with the meaning of the old value.
             fn keeps(leaf: &Leaf, $n: u32) -> bool {
                 match leaf { $(Leaf::$name(Side::New($new)) => $keeps,)* _ => false }
             }
@@ -132,12 +136,15 @@ enum Layer {
     Flat,
 }
 
-/// Postcard cannot store the last three, and a module cannot describe what is in them.
 const LAYERS: [Layer; 9] = {
     use Layer::*;
     [Holder, Optional, List, Map, Tuple, Variant, Tagged, Untagged, Flat]
 };
+/// Number of the [`LAYERS`] before `Tagged`. The others are *opaque*: postcard cannot store them, and the check cannot
+/// see the types inside them.
+const PLAIN_LAYERS: usize = 6;
 
+/// A layer around another node, or the changed value in the middle.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum Node {
@@ -285,7 +292,9 @@ struct Case {
 
 thread_local! {
     static CASE: RefCell<Option<Case>> = const { RefCell::new(None) };
+    /// True while the new module decodes.
     static IS_NEW: Cell<bool> = const { Cell::new(false) };
+    /// The index of the layer that is being decoded.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -295,7 +304,7 @@ fn case() -> Case {
 
 impl Case {
     fn draw(mut seed: u64) -> Self {
-        // The generator splitmix64.
+        // Draws a number below `bound`, with the generator splitmix64.
         let mut below = |bound: usize| {
             seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let bits = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -304,9 +313,11 @@ impl Case {
         };
         let codec = ["json", "postcard"][below(2)];
         let change = CHANGES[below(CHANGES.len())];
-        // Inside a type without a description, a timestamp and bytes are only their JSON.
+        // In an opaque layer, the check sees only JSON. It cannot tell a timestamp from a number there, or bytes from a
+        // string. So these changes get no opaque layer.
         let changes_meaning = matches!(change, Change::ToTime | Change::FromTime | Change::ToBytes);
-        let usable_layers = if codec == "json" && !changes_meaning { 9 } else { 6 };
+        let allows_opaque = codec == "json" && !changes_meaning;
+        let usable_layers = if allows_opaque { LAYERS.len() } else { PLAIN_LAYERS };
         let mut unused = LAYERS[..usable_layers].to_vec();
         let layers = (0..below(5)).map(|_| unused.remove(below(unused.len()))).collect();
         let old_key = below(KEY_TYPES.len());
@@ -323,10 +334,11 @@ impl Case {
 
     /// Returns true if the new type can decode the old value at all.
     fn is_decodable(&self) -> bool {
-        fn by<C: Codec<Root<false>> + Codec<Root<true>>>(value: &Root<false>) -> bool {
+        fn decodes<C: Codec<Root<false>> + Codec<Root<true>>>(value: &Root<false>) -> bool {
             <C as Codec<Root<true>>>::decode(&C::encode(value).unwrap()).is_ok()
         }
-        if self.codec == "json" { by::<Json>(&self.value()) } else { by::<Postcard>(&self.value()) }
+        let value = self.value();
+        if self.codec == "json" { decodes::<Json>(&value) } else { decodes::<Postcard>(&value) }
     }
 }
 
@@ -358,6 +370,7 @@ impl New {
     #[query]
     fn reads_as_before(cx: &ReadContext) -> Result<bool> {
         let case = case();
+        // The old module has written one row, to one of the two maps.
         let (key, value) = NEW_JSON.iter(cx).chain(NEW_POSTCARD.iter(cx)).next().unwrap()?;
         let is_same_key = Some(key.text) == KEY_TYPES[case.old_key](&mut &*KEY);
         let is_same_value = value.0.leaf().is_some_and(|leaf| Change::keeps(&leaf, case.number));
@@ -367,20 +380,21 @@ impl New {
 
 #[test]
 fn upgrade_is_refused_or_keeps_every_value() {
-    let number =
+    let setting =
         |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let first = number("QUORATE_SEED", 0);
-    for seed in (0..number("QUORATE_CASES", 1000)).map(|at| first.wrapping_add(at)) {
+    let first_seed = setting("QUORATE_SEED", 0);
+    for seed in (0..setting("QUORATE_CASES", 1000)).map(|offset| first_seed.wrapping_add(offset)) {
         let case = Case::draw(seed);
         CASE.set(Some(case.clone()));
         let context = format!("QUORATE_SEED={seed} QUORATE_CASES=1: {case:?}");
         let is_easy =
             case.change.easy_codecs().contains(&case.codec) && case.old_key == case.new_key;
-        // The simulator panics at a value that cannot be decoded (data_check.rs).
+        // The simulator would panic at a value that the new module cannot decode. Such a case counts as refused.
         if !case.is_decodable() {
             assert!(!is_easy, "{context}");
             continue;
         }
+        // By default, the simulator runs each command twice to check that it is deterministic.
         let checks = Checks { twice: false, ..Checks::default() };
         let mut sim = Sim::builder().checks(checks).native::<Old>().unwrap();
         sim.write().expect(&context);

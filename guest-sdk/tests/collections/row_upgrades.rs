@@ -2,6 +2,9 @@
 //! an author can make with them. `tests/cluster/typescript/row_upgrades.rs` compares random histories
 //! with a model.
 //!
+//! An *upgrade* converts a row when it is read, and the stored rows follow in the background. A *staged* index is
+//! filled in the background, and cannot be read until the next deployment.
+//!
 //! Each test starts with the version `InEuros` of a module, and deploys other versions over it.
 
 use std::time::Duration;
@@ -37,8 +40,10 @@ const BY_CENTS: Index<u64, u32, Visit> = Index::unique("by-cents", |visit| Some(
 const STAGED_BY_CENTS: Index<u64, u32, Visit> = BY_CENTS.staged();
 
 const CENTS: Upgrade<OldVisit, Visit> = Upgrade::new(2, to_cents).back(to_euros);
+/// Loses the phone.
 const ROOMS: Upgrade<OldVisit, VisitWithoutPhone> =
     Upgrade::new(2, |old: OldVisit| VisitWithoutPhone { euros: old.euros, room: "R1".to_owned() });
+/// Panics at visit 2.
 const PICKY: Upgrade<OldVisit, Visit> = Upgrade::new(2, |old: OldVisit| {
     assert_ne!(old.euros, 2, "no such price");
     to_cents(old)
@@ -110,7 +115,9 @@ version!(Indexed(state_version = 2, collections(INDEXED)) {
 version!(Forgetful(state_version = 2, collections(FORGETFUL)) {});
 version!(Dropping(state_version = 2, collections(FORGETFUL), dropped("visits.phone")) {});
 version!(Failing(state_version = 2, collections(FAILING)) {});
+// Has neither the upgrade to cents nor `.version(2)`.
 version!(Unversioned(state_version = 2, collections(UNVERSIONED)) {});
+// Uses up the state version 2 without converting the rows.
 version!(StillInEuros(state_version = 2, collections(OLD_VISITS)) {
     #[migrate(from = 1)]
     fn keep(_cx: &mut Context<Self>) -> Result<()> {
@@ -137,20 +144,23 @@ version!(MigratedAndUpgraded(state_version = 3, collections(IN_MILLS)) {
     }
 });
 
-/// More rows than a deployment compares with their indexes.
+/// The rows of a large table. Above 4096 rows, a deployment checks only samples against the indexes.
 const MANY: u32 = 4200;
 
+/// Starts `InEuros` with this many visits. Visit 7 has the phone "+497", and costs 7 euros.
 fn clinic(visits: u32) -> Sim<InEuros> {
     let mut sim = Sim::native::<InEuros>();
     sim.fill(visits).unwrap();
     sim
 }
 
+/// Returns the stored bytes of a visit. A converted row begins with its version, as in `v2 {..}`.
 fn stored_row<M>(sim: &Sim<M>, id: u32) -> String {
     let key = [b"visits\0", &id.to_be_bytes()[..]].concat();
     String::from_utf8(sim.state()[&key].clone()).unwrap()
 }
 
+/// Deploys `N`, and returns the reason why that is refused.
 #[track_caller]
 fn refusal<N: ExportedModule>(sim: Sim<impl Sized>) -> String {
     sim.upgrade_to::<N>(b"").map(drop).unwrap_err().why.to_string()
@@ -165,11 +175,13 @@ fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
     assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
     assert_eq!(stored_row(&sim, 7), r#"{"phone":"+497","euros":7}"#);
 
+    // The background work has time to convert the first rows, but not the last.
     sim.advance(Duration::from_millis(3));
     assert_eq!(stored_row(&sim, 7), r#"v2 {"phone":"+497","cents":700}"#);
     assert!(stored_row(&sim, MANY - 1).starts_with('{'));
     assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
 
+    // A rollback converts the rows back.
     let sim = sim.upgrade_to::<InEuros>(b"").unwrap();
     assert_eq!(sim.state(), clinic(MANY).state());
 }
@@ -178,6 +190,7 @@ fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
 fn second_deployment_waits_for_the_staged_index_and_names_its_duplicates() {
     let mut sim = clinic(MANY).upgrade_to::<Staging>(b"").unwrap();
     assert!(sim.read_too_early().unwrap_err().to_string().contains("is staged"));
+    // Visit 7 already has this price.
     sim.set_cents(9, 700).unwrap();
     let failed = sim.upgrade_to::<Indexed>(b"").unwrap_err();
     assert!(failed.why.to_string().contains("first fix the row 7 or 9"), "{}", failed.why);
@@ -219,7 +232,7 @@ fn upgrade_that_ignores_a_field_is_refused_although_it_adds_another() {
 
 #[test]
 fn upgrade_that_fails_for_a_row_is_refused() {
-    // Data that cannot be read is a problem, at which the simulator panics.
+    // The simulator panics if the new module cannot read the data.
     let panic = std::panic::catch_unwind(|| drop(clinic(4).upgrade_to::<Failing>(b"")));
     let message = panic.unwrap_err().downcast::<String>().unwrap();
     assert!(message.contains("in visits, at the key 2"), "{message}");

@@ -40,6 +40,7 @@ fn insert_next_never_overwrites_a_row() {
     assert_eq!(sim.add("a"), Ok(1));
     assert_eq!(sim.add("a"), Ok(u64::from(Error::NOT_UNIQUE)));
     assert_eq!(sim.add("b"), Ok(2));
+    // These rows bypass the sequence. Its next number is now taken, so it continues after the largest key.
     sim.put(3).unwrap();
     sim.put(7).unwrap();
     assert_eq!(sim.add("c"), Ok(8));

@@ -10,8 +10,9 @@ use quorate_guest::__private::{Cron, TimeZone};
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
 
+/// In seconds.
 const HOUR: u64 = 3600;
-/// The planned and the actual hour of each run.
+/// The planned and the actual hour of each run, counted from 1970, where the tests start.
 const RUNS: Item<Vec<(u64, u64)>> = Item::new("runs");
 
 #[derive(Deserialize)]
@@ -63,9 +64,11 @@ macro_rules! version {
 }
 
 version!(AtEight, "0 8 * * *", fails: false);
+// 05:00 in New York is 10:00 UTC in January.
 version!(AtTen, "CRON_TZ=America/New_York 0 5 * * *", fails: false);
 version!(Failing, "0 8 * * *", fails: true);
 
+/// A version without the schedule.
 struct Without;
 
 #[module(name = "news", collections(RUNS))]
@@ -88,6 +91,8 @@ fn schedule_begins_changes_and_ends_with_deployments() {
     sim.advance(hours(24));
     let mut sim = sim.upgrade_to::<Without>(b"").unwrap();
     sim.advance(hours(48));
+    // `AtEight` runs at hour 8, and `AtTen` at hour 10. `AtEight` is back at hour 33, and runs at 08:00 of the third
+    // day, which is hour 56. Nothing runs at hours 32 and 34, whose schedules have been replaced by then.
     assert_eq!(sim.runs().unwrap().unwrap(), [(8, 8), (10, 10), (56, 56)]);
     assert!(sim.logged().is_empty());
 }
@@ -100,6 +105,7 @@ fn missed_times_run_once_and_survive_a_deployment() {
     let mut sim = sim.upgrade_to::<AtEight>(b"").unwrap();
     sim.advance(hours(24));
     let mut sim = sim.upgrade_to::<Without>(b"").unwrap();
+    // The run of hour 8 failed until the deployment at hour 33. The one of hour 32 is not made up for.
     assert_eq!(sim.runs().unwrap().unwrap(), [(8, 33), (56, 56)]);
 }
 

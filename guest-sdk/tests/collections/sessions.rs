@@ -1,4 +1,5 @@
-//! Collections that follow sessions, in a module that runs in the simulator.
+//! The collections whose entries end with their session: `Sessions`, `Topics` and `SessionMap`. The module runs in the
+//! simulator, where `sim.session` takes the capabilities of a new session, as names and values.
 
 use std::time::Duration;
 
@@ -113,6 +114,7 @@ fn many_subscriptions_end_in_several_operations() {
     sim.call(ann, Command::Subscribe(1)).unwrap();
     let before = sim.state();
     let cid = sim.session(&[]);
+    // One operation removes at most 1,000 subscriptions. Timers remove the rest.
     sim.call(cid, Command::Subscribe(2500)).unwrap();
     sim.call(bob, Command::Publish(0)).unwrap();
     assert_eq!(sim.requests(ann), [0]);

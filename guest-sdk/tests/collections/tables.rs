@@ -24,13 +24,15 @@ const BY_CAPITALS: Index<String, u32, User> =
 const BY_LENGTH: Index<u64, u32, User> = Index::new("by-name", |user| Some(user.name.len() as u64));
 const BY_UNIQUE_NAME: Index<String, u32, User> =
     Index::unique("by-name", |user| Some(user.name.clone()));
+// An index and a set whose names collide.
 const BY_NOTE: Index<u8, u32, User> = Index::new("notes", |user| Some(user.age));
 const NOTES: Set<u32> = Set::new("notes");
 
-/// Adds users with the ids from the first number on, or removes those without a name. The name `!` bypasses
-/// the indexes.
+/// A command: the first id, and the name and age of users with consecutive ids. An empty name removes the user. The
+/// name `!` is written without updating the indexes.
 type Users = (u32, Vec<(String, u8)>);
 
+/// Defines a version of the module whose table has these indexes.
 macro_rules! version {
     ($name:ident, [$($index:ident),*]) => {
         struct $name;
@@ -73,13 +75,14 @@ macro_rules! version {
 
 version!(Plain, []);
 version!(Indexed, [BY_NAME, BY_AGE]);
+// The same indexes, in a different module.
 version!(Rebuilt, [BY_NAME, BY_AGE]);
 version!(Capitals, [BY_CAPITALS, BY_AGE]);
 version!(Lengths, [BY_LENGTH, BY_AGE]);
 version!(Unique, [BY_UNIQUE_NAME, BY_AGE]);
 version!(NameOfSet, [BY_NOTE]);
 
-/// More rows than one step can compare.
+/// More rows than one step of a deployment can check against the indexes.
 const MANY: u32 = 1500;
 
 fn many_users() -> Users {
@@ -140,7 +143,7 @@ fn index_has_the_writes_of_a_version_without_it() {
     assert_eq!(sim.state(), written_by::<Unique>(&writes[1..]).state());
 }
 
-/// Returns the rows of a table that is too large to be compared at each deployment.
+/// Returns the rows of a table that is so large that a deployment checks only samples from its ends.
 fn large_table() -> Users {
     (0, (0..1000).map(|id| (format!("user {id:0900}"), 30)).collect())
 }
@@ -154,7 +157,8 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
     let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
     assert_eq!(sim.time().since(before).as_micros(), 2, "the upload and the activation");
 
-    // A timer still finds a wrong entry that no sample has.
+    // Rename a user in the middle of the table, without updating the indexes. The timer that checks all rows after the
+    // deployment then repairs the index.
     write(&mut sim, &writes[1]);
     sim.advance(Duration::from_secs(1));
     let state = sim.state();
@@ -166,6 +170,7 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
 
 #[test]
 fn changed_index_of_a_large_table_is_right_at_once() {
+    // The second write changes a row that no sample has. The third gives another row the same name.
     let writes = [large_table(), users(500, &["renamed"]), users(501, &["renamed"])];
     let sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Capitals>(b"").unwrap();
     assert!(sim.state() == written_by::<Capitals>(&writes[..1]).state(), "another function");
@@ -199,7 +204,7 @@ fn index_with_the_name_of_another_collection_refuses_the_upgrade() {
     assert!(why.contains("two collections or indexes have the name `notes`"), "{why}");
 }
 
-/// The store of a node that cannot prepare data.
+/// The store of a node of an older release, which does not let a new module fill its indexes.
 struct OldNode(BTreeMap<Vec<u8>, Vec<u8>>);
 
 mod old_node {
@@ -242,9 +247,12 @@ fn check_of_the_data_finds_an_index_that_was_not_prepared() {
 
     let writes = [users(0, &["ann"])];
     let mut without_row = written_by::<Indexed>(&writes).state();
+    // The last stored key is the row, so its index entries remain.
     without_row.pop_last();
     let unfilled = written_by::<Plain>(&writes).state();
-    for data in [unfilled, written_by::<Capitals>(&writes).state(), without_row] {
+    let other_function = written_by::<Capitals>(&writes).state();
+    for data in [unfilled, other_function, without_row] {
+        // The input of the ABI: an empty header with the tag 10, "check data", after 53 bytes.
         let input = [&[0; 53][..], &[10], &[0; 8]].concat();
         let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
         let text = String::from_utf8_lossy(&outcome);
@@ -268,6 +276,7 @@ impl Lists {
         USERS.remove(cx, &id)
     }
 
+    // A page has the ids of two users.
     #[query]
     fn aged(
         cx: &ReadContext,
@@ -300,6 +309,7 @@ impl Lists {
     }
 }
 
+/// The age of each user, by id. The first three are called "ann", and the others "anna".
 const AGES: [u8; 8] = [30, 255, 20, 30, 0, 30, 40, 255];
 
 fn lists() -> Sim<Lists> {
@@ -315,6 +325,7 @@ fn index_returns_rows() {
     let mut sim = lists();
     assert_eq!(sim.named("ann"), Ok((vec![30, 255, 20], vec![20, 30, 255], Some(0))));
     assert_eq!(sim.named("an"), Ok((vec![], vec![], None)));
+    // `ages` returns one age with its id on each page, because the limit 0 counts as 1.
     let first = sim.ages(40, None).unwrap();
     assert_eq!(first.items, [(40, 6)]);
     assert_eq!(sim.ages(40, first.next).unwrap().items, [(255, 1)]);
@@ -323,10 +334,11 @@ fn index_returns_rows() {
 #[test]
 fn pages_have_each_row_of_a_range_once() {
     let mut sim = lists();
-    let limits =
+    // Try each pair of these bounds as a range.
+    let edges =
         [0, 30, 255].into_iter().flat_map(|age| [Bound::Included(age), Bound::Excluded(age)]);
-    let limits: Vec<_> = limits.chain([Bound::Unbounded]).collect();
-    for bounds in limits.iter().flat_map(|start| limits.iter().map(|end| (*start, *end))) {
+    let edges: Vec<_> = edges.chain([Bound::Unbounded]).collect();
+    for bounds in edges.iter().flat_map(|start| edges.iter().map(|end| (*start, *end))) {
         let is_inside = |id: &u32| std::ops::RangeBounds::contains(&bounds, &AGES[*id as usize]);
         let mut expected: Vec<u32> = (0..8).filter(is_inside).collect();
         expected.sort_by_key(|id| AGES[*id as usize]);
@@ -346,12 +358,15 @@ fn pages_have_each_row_of_a_range_once() {
 #[test]
 fn cursor_outlives_its_row_and_stays_in_the_range() {
     let mut sim = lists();
+    // The users 0, 3 and 5 have this age. So the first page ends with user 3.
     let thirty = (Bound::Included(30), Bound::Included(30));
     let first = sim.aged(thirty, false, None).unwrap();
     sim.remove(3).unwrap();
     assert_eq!(sim.aged(thirty, false, first.next).unwrap().items, [5]);
+    // A cursor from before the range starts at the beginning of the range, in both directions.
     assert_eq!(sim.aged(thirty, false, Some("00".into())).unwrap().items, [0, 5]);
     assert_eq!(sim.aged(thirty, true, Some("ffff".into())).unwrap().items, [5, 0]);
+    // A cursor is a key in hexadecimal. With the name of the index, the key has at most 1024 bytes.
     for bad in ["0", "zz", "ü", &"00".repeat(1024)] {
         let failure = sim.aged(thirty, false, Some(bad.into())).unwrap_err();
         assert_eq!(failure.code(), Some(Error::MALFORMED_PAYLOAD), "{bad}");

@@ -1,5 +1,8 @@
 //! `TypedJobs`: attempts, reports, offers, and results that the module cannot take at once.
 //! `guest-js/tests/modules/payments.ts` is the same module in TypeScript.
+//!
+//! `sim.work_on` acts as a worker, and returns the number of attempts that it has run. Some tests send the worker's
+//! *reports* by hand, as raw commands.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,11 +25,12 @@ const CHARGES: TypedJobs<Charge, Paid> =
     TypedJobs::new("charges").worker("billing").attempts(2).lease_seconds(3);
 const MAILS: TypedJobs<String> = TypedJobs::new("mails");
 const OUTCOMES: Map<u64, String> = Map::new("outcomes");
-/// Makes the functions for finished jobs fail: `refusal` or `trap`.
+/// Makes the functions `paid` and `unpaid` fail, if it is `refusal` or `trap`.
 const FAULT: Item<String> = Item::new("fault");
 
 /// A little more than the longest backoff.
-const MINUTE: Duration = Duration::from_secs(61);
+const PAST_BACKOFF: Duration = Duration::from_secs(61);
+/// The report that the first charge is done.
 const DONE: &[u8] =
     br#"{"quorate.jobs.charges":{"job":1,"outcome":"done","result":{"receipt":"r"}}}"#;
 
@@ -89,6 +93,7 @@ impl Earlier {
     }
 }
 
+/// Starts `Payments` with one waiting job: a charge of 5, with the id 1.
 fn with_charge() -> Sim<Payments> {
     let mut sim = Sim::native::<Payments>();
     sim.charge(5).unwrap();
@@ -107,6 +112,7 @@ fn each_kind_has_its_own_worker_and_a_finished_job_leaves_nothing() {
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(1));
     assert_eq!(sim.outcomes().unwrap(), ["paid 5: r"]);
     let keys = Vec::from_iter(sim.state().into_keys().filter(|key| !key.starts_with(b"outcomes")));
+    // Only the totals of each collection are left.
     assert_eq!(keys, [&b"charges\0"[..], b"mails\0"]);
 }
 
@@ -115,13 +121,14 @@ fn all_attempts_have_one_key_and_the_last_one_fails_the_job() {
     let mut sim = with_charge();
     sim.charge(6).unwrap();
     let mut keys = BTreeSet::new();
+    // Both jobs run in each of two rounds, and then have no attempt left.
     for expected in [2, 2, 0] {
         let count = sim.work_on(&CHARGES, |_, job| {
             keys.insert(job.key);
             Err(format!("down {}", job.attempt).into())
         });
         assert_eq!(count, Ok(expected));
-        sim.advance(MINUTE);
+        sim.advance(PAST_BACKOFF);
     }
     assert_eq!(keys.len(), 2);
     assert_eq!(sim.outcomes().unwrap(), ["failed: down 2"; 2]);
@@ -133,7 +140,7 @@ fn given_up_job_is_not_tried_again_although_its_hook_fails() {
     sim.set_fault("trap").unwrap();
     assert!(sim.work_on(&CHARGES, |_, job| Err(job.give_up("declined"))).is_err());
     sim.set_fault("none").unwrap();
-    sim.advance(MINUTE);
+    sim.advance(PAST_BACKOFF);
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(0));
     assert_eq!(sim.outcomes().unwrap(), ["failed: declined"]);
 }
@@ -148,7 +155,7 @@ fn result_is_kept_until_the_module_takes_it() {
         assert!(!sim.failed_hooks().is_empty());
         assert_eq!(sim.work_on(&CHARGES, pay), Ok(0));
         sim.set_fault("none").unwrap();
-        sim.advance(MINUTE);
+        sim.advance(PAST_BACKOFF);
         assert_eq!(sim.outcomes().unwrap(), ["paid 5: r"]);
     }
 }
@@ -158,10 +165,11 @@ fn kept_result_has_the_bytes_of_the_library_for_typescript() {
     let mut sim = with_charge();
     sim.set_fault("refusal").unwrap();
     assert!(sim.work_on(&CHARGES, pay).is_err());
+    // Shows a record of the jobs as text. Leaves out the totals, and replaces the random idempotency key.
     let entry = |(key, value): (Vec<u8>, Vec<u8>)| {
         let key = key.strip_prefix(b"charges\0").filter(|key| !key.is_empty())?;
-        let is_key = value.len() == 32 && value.iter().all(u8::is_ascii_hexdigit);
-        let value = if is_key { b"KEY".to_vec() } else { value };
+        let is_idempotency_key = value.len() == 32 && value.iter().all(u8::is_ascii_hexdigit);
+        let value = if is_idempotency_key { b"KEY".to_vec() } else { value };
         Some([key.to_vec(), value].map(|bytes| String::from_utf8(bytes).unwrap()))
     };
     let expected = include_str!("../../../guest-js/tests/typed-jobs.json");
@@ -172,6 +180,7 @@ fn kept_result_has_the_bytes_of_the_library_for_typescript() {
 #[test]
 fn only_the_worker_of_a_job_can_report_and_only_once() {
     let mut sim = with_charge();
+    // An authenticated client other than "billing" cannot become a worker.
     assert!(sim.try_session(&[("work-on", "charges"), ("quorate.client", "shop")]).is_err());
     let worker = sim.session(&[("work-on", "charges")]);
     let other = sim.session(&[]);
@@ -179,6 +188,7 @@ fn only_the_worker_of_a_job_can_report_and_only_once() {
     assert_eq!(sim.call_bytes(other, DONE).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
     let wrong = br#"{"quorate.jobs.charges":{"job":1,"outcome":"done","result":5,"later":true}}"#;
     assert_eq!(sim.call_bytes(worker, wrong).unwrap_err().code(), Some(Error::MALFORMED_PAYLOAD));
+    // Renewals keep the job for longer than its lease of 3 s.
     for _ in 0..4 {
         sim.advance(Duration::from_secs(2));
         let renewal = br#"{"quorate.jobs.charges":{"job":1,"outcome":"running"}}"#;
@@ -209,18 +219,20 @@ fn jobs_of_a_version_with_its_own_reports_go_to_the_new_workers() {
     sim.charge_at_bank(2).unwrap();
     let mut sim = sim.upgrade_to::<Payments>(b"").unwrap();
     sim.charge(3).unwrap();
-    sim.advance(2 * MINUTE);
+    sim.advance(2 * PAST_BACKOFF);
     assert_eq!(sim.requests_bytes(old_worker).len(), 1);
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(3));
     assert_eq!(sim.outcomes().unwrap(), ["paid 1: r", "paid 2: r", "paid 3: r"]);
 }
 
+/// The capabilities of a worker that gets each job as an offer, which it must confirm with `BEGUN` within 5 s.
 const CONFIRMING: [(&str, &str); 2] = [("work-on", "charges"), ("work-confirms", "yes")];
 const BEGUN: &[u8] = br#"{"quorate.jobs.charges":{"job":1,"outcome":"begun"}}"#;
 
 #[test]
 fn offer_that_is_not_confirmed_costs_no_attempt() {
     let mut sim = with_charge();
+    // Six offers end, in turn with the session and with their time. That is more than the job has attempts.
     for round in 0..6 {
         let worker = sim.session(&CONFIRMING);
         assert_eq!(sim.requests_bytes(worker).len(), 1);
@@ -245,8 +257,9 @@ fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
     sim.call_bytes(worker, br#"{"quorate.jobs.charges":{"job":1,"outcome":"ready"}}"#).unwrap();
     let request = String::from_utf8(sim.requests_bytes(worker).pop().unwrap().payload).unwrap();
     assert!(request.contains(r#""attempt":1,"lease-seconds":3,"offer":true,"#), "{request}");
-    let is_offer = |value: &Vec<u8>| value.ends_with(br#""lost":0,"offers":[1]}"#);
-    assert!(sim.state().values().any(is_offer));
+    // The worker's record has job 1 as an offer, and its count of missed jobs (`lost`) is back at 0.
+    let has_offer = |value: &Vec<u8>| value.ends_with(br#""lost":0,"offers":[1]}"#);
+    assert!(sim.state().values().any(has_offer));
     sim.call_bytes(worker, BEGUN).unwrap();
     assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
     sim.expire(worker);

@@ -1,4 +1,7 @@
-//! Jobs that fail for good, the work of one hook, and sessions across upgrades and rollbacks.
+//! Jobs that fail for good, work that is too large for one operation, and sessions across upgrades and rollbacks.
+//!
+//! `submit` takes a payload and the number of attempts, and `fail` takes the id of a job. `lock` takes a key and the
+//! size of its value.
 
 use std::time::Duration;
 
@@ -12,9 +15,12 @@ const LOCKS: SessionMap<u32, String> = SessionMap::new("locks");
 const TOPICS: Topics<u32> = Topics::new("topics");
 /// Errors of the failed jobs, by id.
 const FAILURES: Map<u64, String> = Map::new("failures");
+/// Counts the calls of `session_created`.
 const CREATED: Sequence = Sequence::new("created");
 
+/// Long enough for the timers that continue large work.
 const MOMENT: Duration = Duration::from_millis(1);
+/// The capabilities of a worker that takes up to 32 jobs at a time.
 const WORKER: &[(&str, &str)] = &[("do", "v1"), ("work-slots", "32")];
 
 /// A version without collections.
@@ -88,12 +94,14 @@ impl Queue {
         panic!("the job belongs to another collection");
     }
 
+    // Records the failure. Then the payload "refuse" makes this function fail, and "again" replaces the job.
     #[job_failed(JOBS)]
     fn failed(cx: &mut Context<Self>, job: Job<String>) -> Result<()> {
         assert!(!FAILURES.contains(cx, &job.id)?, "a job fails only once");
         FAILURES.insert(cx, &job.id, &job.error.unwrap())?;
         match job.payload.as_str() {
             "refuse" => {
+                // The error must undo this removal too.
                 FAILURES.remove_range::<_, u64>(cx, .., 9)?;
                 Err(Error::new(2, "not now"))
             }
@@ -110,13 +118,16 @@ impl Queue {
 fn module_learns_of_each_way_in_which_a_job_fails_for_good() {
     let mut sim = Sim::native::<Queue>();
     let worker = sim.session(WORKER);
+    // The worker reports that both attempts at job 1 have failed.
     sim.submit("", 2).unwrap();
     sim.by(worker).fail(1).unwrap();
     assert_eq!(sim.failures(), Ok(vec![]), "an attempt is left");
     sim.advance(Duration::from_secs(1));
     sim.by(worker).fail(1).unwrap();
+    // The lease of job 2 expires.
     sim.submit("", 1).unwrap();
     sim.advance(Duration::from_secs(60));
+    // The worker's session ends while it has job 3.
     sim.submit("", 1).unwrap();
     sim.expire(worker);
     let errors =
@@ -161,7 +172,8 @@ fn large_jobs_move_one_by_one() {
     sim.advance(MOMENT);
     assert_eq!(sim.jobs().unwrap(), [(JobState::Waiting, 4); 6]);
     assert_eq!(sim.failed_hooks(), []);
-    assert!(!sim.state().keys().any(|key| key.starts_with(b"jobs\0\x03")), "no worker is left");
+    let workers_prefix = b"jobs\0\x03";
+    assert!(!sim.state().keys().any(|key| key.starts_with(workers_prefix)), "no worker is left");
 }
 
 #[test]
@@ -172,6 +184,7 @@ fn large_entries_of_a_session_end_in_several_operations() {
         sim.by(ann).lock(key, 1_000_000).unwrap();
     }
     sim.expire(ann);
+    // One operation reads about 4 MiB, which is five of the six locks.
     assert_eq!(sim.locks(), Ok(1));
     sim.advance(MOMENT);
     assert_eq!(sim.locks(), Ok(0));
@@ -182,6 +195,7 @@ fn worker_that_is_older_than_the_collection_gets_jobs_if_the_module_accepts_it()
     let mut sim = Sim::native::<Before>();
     let stranger = sim.session(&[("do", "v1"), ("stranger", "")]);
     let worker = sim.session(WORKER);
+    // The activation checks each existing session with `session_created`, and closes those that it refuses.
     let mut sim = sim.upgrade_to::<Queue>(b"").unwrap();
     assert!(!sim.has_session(stranger));
     assert_eq!(sim.workers(), Ok((1, 0)), "the changes of the check are dropped");
@@ -203,6 +217,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
     }
     let mut sim = sim.upgrade_to::<Queue>(b"").unwrap();
     assert_eq!((sim.locks(), sim.workers().unwrap().0), (Ok(1), 1));
+    // The one remaining subscription has two keys.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"topics\0")).count(), 2);
     assert_eq!(sim.requests(sessions[2]).len(), 5);
 }
@@ -218,8 +233,10 @@ fn jobs_continue_although_another_version_got_their_timers() {
     let pausing = sim.submit("", 2).unwrap();
     sim.by(worker).fail(pausing).unwrap();
     let mut sim = sim.upgrade_to::<Before>(b"").unwrap();
+    // All timers fire in `Before`, which ignores them.
     sim.advance(Duration::from_secs(3600));
     let mut sim = sim.upgrade_to::<Queue>(b"").unwrap();
+    // This is enough for the restarted backoff of 1 s, and then for a lease of 60 s.
     sim.advance(Duration::from_secs(62));
     assert_eq!(sim.jobs().unwrap(), [(JobState::Failed, 0); 4]);
 }

@@ -52,10 +52,12 @@ macro_rules! desk {
     };
 }
 
+// `__strict` stands for the feature `strict`, so that one build can have both kinds of modules.
 desk!(Strict, __strict);
 desk!(Older);
 
-/// Sends JSON as the HTTP API does. Returns the result, or the message of the refusal.
+/// Sends JSON as the HTTP API does: converts it to a payload, and calls the module with that. Returns the result, or
+/// the message of the refusal. Also checks that the same JSON is accepted or refused alike without the conversion.
 fn over_http<M: quorate_guest::native::ExportedModule>(json: &str) -> String {
     let mut sim = Sim::native::<M>();
     let session = sim.session(&[]);
@@ -101,7 +103,7 @@ fn unknown_field_is_refused_at_any_depth() {
     }
 }
 
-/// Its clients send null for `None`.
+/// The clients of a module without `strict` send null for `None`. So null must not arrive as `Some(None)` there.
 #[test]
 fn older_project_reads_null_as_before() {
     assert_eq!(over_http::<Older>(r#"{"edit":{"note":null}}"#), "None None");
@@ -146,6 +148,7 @@ fn times_have_the_values_and_errors_of_the_shared_list() {
     let list = include_str!("../../../guest-js/tests/times.json");
     let cases: Cases = serde_json::from_str(list).unwrap();
     for (text, micros) in cases.times {
+        // The command takes a map of times, so each text is tried as a key and as a value.
         let read = over_http::<Older>(&format!(r#"{{"times":{{"{text}":7,"9":"{text}"}}}}"#));
         let expected = BTreeMap::from([(micros, 7), (9, micros)]);
         assert_eq!(read, serde_json::to_string(&expected).unwrap());
@@ -154,6 +157,7 @@ fn times_have_the_values_and_errors_of_the_shared_list() {
         let refusal = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
         assert!(refusal.contains(&format!("expected {expected}")), "{refusal}");
     }
+    // A time as text is also accepted inside an enum with a tag.
     let tagged =
         r#"{"patch":{"lines":[{"kind":"Book","title":"a","due":"2020-01-02T03:04:05Z"}]}}"#;
     assert_eq!(over_http::<Strict>(tagged), "None None");

@@ -1,4 +1,5 @@
-//! Modules that `#[module]` defines.
+//! Tests of `#[module]` in the simulator: the JSON of calls, errors, migrations, and *hooks*, the functions that the
+//! cluster calls at an event. The hooks of `Shop` append a line to `NOTES`, so that a test sees what has run.
 
 mod arguments;
 mod types;
@@ -143,6 +144,7 @@ impl NewShop {
     }
 }
 
+/// Sends a command to a new `Shop`, and returns the JSON of the response.
 fn call(json: &str) -> Result<String, Failure> {
     let mut sim = Sim::native::<Shop>();
     let session = sim.session(&[]);
@@ -235,6 +237,7 @@ fn method_that_the_simulator_also_has_can_be_called() -> Result<(), Failure> {
     let mut sim = Sim::native::<Shop>();
     let session = sim.session(&[]);
     assert!(sim.by(session).has_session()?);
+    // `Sim` has a `has_session` of its own, so the query needs the name of the generated trait.
     assert!(!ShopCalls::has_session(&mut sim)?);
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! Functions that are open to users.
+//! Who may call a function. A *client* is a trusted program, and may call all. A *user* has signed in, and may call
+//! those with the option `users`. A *visitor* has not, and may call only `public` queries.
+//!
+//! In the simulator, a call comes from a client unless it has `as_user` or `as_visitor`.
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Sender, User, UserModule};

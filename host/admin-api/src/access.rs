@@ -10,7 +10,7 @@ use crate::text;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct AccessInfo {
-    /// The state has at least the entries up to here.
+    /// The node has applied the log at least up to this index.
     #[serde(with = "text")]
     pub index: u64,
     /// Version of the replicated list. 0 before its first change.
@@ -33,7 +33,7 @@ pub struct KeyInfo {
     pub name: String,
     /// In Z85, the text encoding of ZeroMQ keys.
     pub public_key: String,
-    /// See `quorate_core::access::Rights::name`.
+    /// Such as `client`, `operator` or `viewer`. `quorate_core::access::Rights` has all names.
     pub rights: String,
     /// The source of the key: [`KeyInfo::FROM_FILE`] or [`KeyInfo::FROM_CLUSTER`].
     pub from: String,
@@ -57,6 +57,7 @@ pub struct NamedKey {
 pub struct AdminAddress {
     #[serde(with = "text")]
     pub id: u64,
+    /// Address of the node's admin API.
     pub admin: String,
 }
 

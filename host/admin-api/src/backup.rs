@@ -16,7 +16,7 @@ pub struct BackupReport {
     pub cluster_id: String,
     /// Null if nothing can be restored.
     pub restorable: Option<RestorableTimes>,
-    /// A loss in the archive, or a failure of the command.
+    /// Says which entries the archive has lost, or why the command has failed. Null if all is well.
     pub problem: Option<String>,
     /// The parts that a verification has not checked, such as "a replay".
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -42,6 +42,7 @@ pub struct RestorableTimes {
     pub to: String,
 }
 
+/// A report, as a node shows it in its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ReceivedBackupReport {

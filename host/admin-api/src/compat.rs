@@ -20,20 +20,22 @@ use crate::{
 pub const VIEW_PATH: &str = "/v1/view";
 /// Old name of `/v1/modules/dry-run`.
 pub const PLAN_PATH: &str = "/v1/modules/plan";
-/// Path that skipped an operation on a running node.
+/// In release 0.1.0, this path skipped an operation on a running node. Now it always refuses.
 pub const SKIP_PATH: &str = "/v1/repair/skip";
 
-/// Stands in for `MemberStatus::state`, which nodes of 0.1.3 and older do not send.
+/// Returns true if the note on a member says that it takes a *seat*, a stable position in the cluster. Stands in for
+/// `MemberStatus::state`, which nodes of 0.1.3 and older do not send.
 pub(crate) fn is_note_about_seat(note: &str) -> bool {
     note.starts_with("seat ")
 }
 
-/// Stands in for `MemberStatus::state`, which nodes of 0.1.3 and older do not send.
+/// As [`is_note_about_seat`], for a *spare*: a learner that has caught up, and waits for a vote.
 pub(crate) fn is_note_about_spare(note: &str) -> bool {
     note.starts_with("spare")
 }
 
-/// Stands in for `Health::obstacle`, which nodes of 0.1.3 and older do not send.
+/// Returns why a node belongs to no cluster. Stands in for `Health::obstacle`, which nodes of 0.1.3 and older do not
+/// send.
 pub(crate) fn obstacle_in_problem(problem: &str) -> Option<&str> {
     problem.strip_prefix("the node is not part of a cluster yet: ")
 }
@@ -130,6 +132,7 @@ struct LoggedCommand {
 
 /// Returns the command whose answer differs, or `None` if the difference is that of a query.
 fn logged_command(difference: &AnswerDifference) -> Option<LoggedCommand> {
+    // For a command, `to` is `INDEX:POSITION`. For a query, it is the text of the query.
     let (index, position) = difference.to.split_once(':')?;
     Some(LoggedCommand { index: index.parse().ok()?, position: position.parse().ok()? })
 }

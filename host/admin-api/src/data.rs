@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// A list shows this many characters of a value.
 const SHORT_CHARS: usize = 200;
 
-/// Returns the start that all stored keys of a collection share.
+/// Returns the prefix that all stored keys of a collection share.
 ///
 /// # Errors
 /// If no collection can have this name.
@@ -62,11 +62,12 @@ pub fn stored_keys(collection: &str, key: &str) -> Result<Vec<Vec<u8>>, String> 
     in_collection(collection, key, key_text::meanings)
 }
 
-/// Returns the starts of the stored keys that begin with `text`.
+/// Returns the prefixes of the stored keys whose text begins with `text`.
 fn stored_prefixes(collection: &str, text: &str) -> Result<Vec<Vec<u8>>, String> {
     in_collection(collection, text, key_text::prefixes)
 }
 
+/// Encodes `text` in each way that `encode` offers, and puts the collection's prefix before each result.
 fn in_collection(
     collection: &str,
     text: &str,

@@ -2,6 +2,8 @@
 //!
 //! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
 //! each deployment, and looks for changes that break clients or lose data.
+//!
+//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
 
 use quorate_schema::Change;
 pub use quorate_upgrade::{DataChange, split_row_version};
@@ -14,7 +16,8 @@ use crate::text;
 pub struct CheckReport {
     /// Changes that clients of the active module notice, the worst first.
     pub changes: Vec<Change>,
-    /// Null if no data is kept, if the migration fails, or if the module has no function for the check.
+    /// Null if the activation keeps no data, if the migration fails, or if the module does not export
+    /// `quorate_check_data`.
     pub data: Option<DataCheckReport>,
     /// Absent if the data was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -25,7 +28,7 @@ pub struct CheckReport {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedPause {
     pub milliseconds: u64,
-    /// Log entries of the migration and of the filling of indexes.
+    /// Number of log entries that migrate the data and fill the indexes.
     pub steps: u32,
 }
 
@@ -36,9 +39,11 @@ pub struct DryRunReport {
     pub hash: String,
     pub name: String,
     pub version: String,
+    /// The version of the module's data format.
     pub state_version: u32,
-    /// Length of the module.
+    /// Size of the module's file.
     pub bytes: u64,
+    /// The number of pieces in which the file goes into the log.
     pub chunks: u32,
     /// Chunks that are not stored yet.
     pub chunks_missing: u32,
@@ -48,7 +53,7 @@ pub struct DryRunReport {
     pub active_version: Option<String>,
     pub transition: Transition,
     pub migration: Option<MigrationReport>,
-    /// Null if the migration failed, or if the module has no function for the check.
+    /// Null if the migration failed, or if the module does not export `quorate_check_data`.
     pub data_check: Option<DataCheckReport>,
     pub replay: Option<ReplayReport>,
 }
@@ -60,11 +65,15 @@ pub enum Transition {
     /// The module is active already.
     #[default]
     None,
+    /// There is no data yet.
     Install,
     /// The state version is the same.
     Unchanged,
+    /// The data is migrated to a later state version.
     Migrate,
+    /// The data is migrated back to an earlier state version.
     MigrateDown,
+    /// The data is deleted.
     Reinstall,
     #[serde(untagged)]
     Unknown(String),
@@ -74,7 +83,7 @@ pub enum Transition {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MigrationReport {
-    /// The newest entry of the state.
+    /// Index of the last log entry in the state that was copied.
     #[serde(with = "text")]
     pub as_of: u64,
     pub outcome: MigrationOutcome,
@@ -82,6 +91,7 @@ pub struct MigrationReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     pub milliseconds: f64,
+    /// The fuel that the module has used, and its limit. Fuel measures executed instructions.
     #[serde(with = "text")]
     pub fuel: u64,
     #[serde(with = "text")]
@@ -109,7 +119,7 @@ pub struct MigrationReport {
 pub enum MigrationOutcome {
     #[default]
     Success,
-    /// The slug of the reason.
+    /// The stable code of the reason, such as `module-data-unreadable`.
     #[serde(untagged)]
     Failed(String),
 }
@@ -121,14 +131,14 @@ pub struct DataCheckReport {
     /// Number of values that the module decoded.
     #[serde(with = "text")]
     pub values: u64,
-    /// The first value that it cannot decode, or else a summary of `changes`.
+    /// Describes the first value that the module cannot decode. If it decodes all, summarises `changes`, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Collections that the module does not list, so that their values were not decoded. At most 20.
     pub unlisted: Vec<String>,
     /// False if the decoding failed, or if the check took too long.
     pub complete: bool,
-    /// The remedy for a value that cannot be decoded, in the module's language.
+    /// The remedy for a value that cannot be decoded, for the module's programming language.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
     /// Data that the module would lose, or read with another meaning.
@@ -160,6 +170,9 @@ impl DataCheckReport {
 }
 
 /// Compares the answers of the active (`was`) and the new module (`would`).
+///
+/// The replay starts from the newest *flush*, the state that the node has last written to disk, and applies the log
+/// entries after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ReplayReport {
@@ -173,10 +186,9 @@ pub struct ReplayReport {
     pub entries: u64,
     /// Number of commands in these entries.
     pub commands: u64,
-    /// Entries at which the replay had the same hash as the state.
+    /// Number of entries after which the replay with the active module had the hash of the node's real state.
     pub compared_hashes: u64,
-    /// The first entry at which the hash differed. This node or the active module is not
-    /// deterministic.
+    /// The first entry at which these hashes differed. If set, this node or the active module is not deterministic.
     #[serde(with = "text::option")]
     pub diverged_at: Option<u64>,
     /// All commands since the flush were replayed, and their hashes were the same.
@@ -184,20 +196,21 @@ pub struct ReplayReport {
     /// The reason for leaving out commands since the flush.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_because: Option<String>,
-    /// Commands from before the flush that were repeated on the newest state.
+    /// Number of commands from before the flush that were repeated on the newest state.
     pub repeated: u64,
-    /// Recent queries that were repeated on the newest state.
+    /// Number of recent queries that were repeated on the newest state.
     pub queries: u64,
     /// Number of different answers.
     pub differing: u64,
-    /// The first of them.
+    /// The first few different answers.
     pub differences: Vec<AnswerDifference>,
     /// Number of answers that only have new fields. They do not count as different.
     #[serde(default)]
     pub extended: u64,
-    /// The first of them.
+    /// The first few answers with new fields.
     #[serde(default)]
     pub extensions: Vec<AnswerDifference>,
+    /// This field and the next three are totals over the replayed entries, for each of the two modules.
     #[serde(with = "text")]
     pub fuel_was: u64,
     #[serde(with = "text")]
@@ -206,9 +219,10 @@ pub struct ReplayReport {
     pub traps_would: u64,
 }
 
+/// The answers of both modules to one command or query. `compat.rs` implements `Serialize`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AnswerDifference {
-    /// A command as INDEX:POSITION in the log, or a query as the module displays it.
+    /// The call that was answered: a command as `INDEX:POSITION` in the log, or a query as the module displays it.
     pub to: String,
     /// The answer of the active module, as that module displays it, or else in hexadecimal.
     pub was: String,

@@ -1,4 +1,5 @@
-//! The data of the module, in the text that [`crate::data`] gives it.
+//! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. [`crate::data`] has the
+//! rules for this text.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +8,7 @@ use crate::text;
 /// Largest `limit` of an [`EntrySelection`].
 pub const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// Data with the log entry at which it was read.
+/// Data, with the node and the log index at which it was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DataAt<T> {
@@ -44,7 +45,9 @@ pub struct EntrySelection {
     pub collection: String,
     /// Selects one entry with its whole value, instead of a page.
     pub key: Option<String>,
+    /// Selects the keys whose text begins with this.
     pub prefix: Option<String>,
+    /// [`Entries::next`] of the previous page.
     pub after: Option<String>,
     pub limit: usize,
     /// Accepts the data that the node has, without asking a majority.
@@ -66,6 +69,7 @@ pub struct Entries {
     pub next: Option<String>,
 }
 
+/// A key of the module, with its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub collection: String,
@@ -78,6 +82,7 @@ pub struct Entry {
     pub cut: bool,
 }
 
+/// The form in which [`Entry::value`] shows the stored bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ValueFormat {

@@ -10,7 +10,7 @@ pub struct ApiError {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorBody {
-    /// A stable slug. docs/errors explains some of them.
+    /// A stable name, such as `not-leader`. docs/errors explains some of them.
     pub code: String,
     pub message: String,
     /// Advice for the operator.
@@ -28,6 +28,8 @@ impl ErrorBody {
     }
 }
 
+/// Defines [`ErrorCode`]. After one of the `refusals`, the request has changed nothing. After an `uncertain` error, it
+/// may have taken effect.
 macro_rules! codes {
     (refusals { $($refusal:ident = $refusal_text:literal,)* }
      uncertain { $($uncertain:ident = $uncertain_text:literal,)* }) => {
@@ -67,12 +69,17 @@ macro_rules! codes {
 codes! {
     refusals {
         AccessRefused = "access-refused",
+        // The list of clients has changed since the version that the request names.
         AccessSuperseded = "access-superseded",
+        // The node has not applied the entry whose payload it should convert.
         Behind = "behind",
         Busy = "busy",
         CannotLead = "cannot-lead",
+        // The header `Host` is not a name of this node.
         ForeignHost = "foreign-host",
+        // The request comes from a web page.
         ForeignPage = "foreign-page",
+        // The hash of the state at this index is no longer known.
         HashForgotten = "hash-forgotten",
         InvalidRequest = "invalid-request",
         LimitInvalid = "limit-invalid",
@@ -82,12 +89,16 @@ codes! {
         MajorityLost = "majority-lost",
         MethodNotAllowed = "method-not-allowed",
         Migrating = "migrating",
+        // The module that should convert a payload is no longer stored.
         ModuleForgotten = "module-forgotten",
         ModuleRejected = "module-rejected",
+        // The snapshot has no such chunk.
         NoChunk = "no-chunk",
+        // The module cannot convert payloads to or from JSON.
         NoJson = "no-json",
         NoLeader = "no-leader",
         NoModule = "no-module",
+        // The disk has no room for a snapshot.
         NoRoom = "no-room",
         NoSchema = "no-schema",
         NoSession = "no-session",
@@ -99,18 +110,23 @@ codes! {
         NotFormed = "not-formed",
         NotFound = "not-found",
         NotLeader = "not-leader",
+        // The answer to an old request to skip an operation.
         NotPoisoned = "not-poisoned",
         NotRunning = "not-running",
         OtherCluster = "other-cluster",
+        // A seat is a stable position in the cluster, which one node holds at a time.
         SeatTaken = "seat-taken",
+        // The session was not closed, because its client has just resumed it.
         SessionContinued = "session-continued",
         SnapshotGone = "snapshot-gone",
         SnapshotWriting = "snapshot-writing",
         TooLarge = "too-large",
         TooManyNodes = "too-many-nodes",
+        // The module has failed to convert a payload.
         ViewRefused = "view-refused",
     }
     uncertain {
+        // An internal error of the node.
         Fault = "fault",
         OutcomeUnknown = "outcome-unknown",
         Timeout = "timeout",

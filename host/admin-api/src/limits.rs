@@ -1,4 +1,5 @@
-//! The replicated limits.
+//! The JSON of `/v1/limits`: the limits of the cluster, such as the fuel of a command. They are part of the replicated
+//! state, so all nodes have the same.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::text;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LimitsInfo {
-    /// The state has at least the entries up to here. After a change: the entry that made it.
+    /// The node has applied the log at least up to this index. In the response to a change, it is the entry of the
+    /// change.
     #[serde(with = "text")]
     pub index: u64,
     pub limits: Vec<LimitInfo>,

@@ -1,5 +1,7 @@
 //! The JSON of `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and requests to
 //! change them.
+//!
+//! A *seat* is a stable position in a cluster. Its node gets a new id with each new data directory.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +31,7 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberState {
-    /// A token was issued for this id, and no node has joined with it yet.
+    /// A join token was issued for this id, and no node has joined with it yet.
     Invited,
     /// This id is reserved for the next node of a seat, which has not joined yet.
     SeatOpen,
@@ -81,7 +83,7 @@ pub struct Invitation {
     /// Id of the new node.
     #[serde(with = "text")]
     pub node_id: u64,
-    /// Value of `cluster.join` on the new host. A secret.
+    /// The join token: the value of `cluster.join` on the new host. A secret.
     pub join: String,
     /// RFC 3339.
     pub valid_until: String,

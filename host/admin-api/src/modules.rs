@@ -1,4 +1,10 @@
 //! The JSON of `/v1/modules`: the stored modules, their activations, and the lines that they log.
+//!
+//! A module is identified by the hash of its file, which is stored in *chunks*. An *activation* is the log entry from
+//! which a module runs. A module's *state version* is the version of its data format.
+//!
+//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
+//! A variant `Unknown` holds a value that only a newer release knows.
 
 use std::fmt;
 
@@ -7,14 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::text;
 
-/// Longest argument of `quorate_init` or `quorate_migrate`, in bytes.
+/// Maximum length of the argument of `quorate_init` or `quorate_migrate`, in bytes.
 pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 /// The modules of the cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ModuleOverview {
-    /// The state has at least the entries up to here.
+    /// The node has applied the log at least up to this index.
     #[serde(with = "text")]
     pub applied_index: u64,
     /// Hash of the active module. Null before the first.
@@ -35,7 +41,7 @@ pub struct ModuleOverview {
     /// Stored modules, in order of hash.
     pub kept: Vec<KeptModule>,
     /// Failed activations, oldest first. Not replicated: this node saw them since its process
-    /// began.
+    /// started.
     pub refused: Vec<FailedActivationInfo>,
 }
 
@@ -72,7 +78,7 @@ pub struct CheckProgress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckStage {
-    /// The check waits until the active module has finished its background work. Counts rows.
+    /// The check waits until the active module has converted its rows and filled its indexes. Counts rows.
     Waiting,
     /// The activation runs on a copy. Counts steps.
     Trying,
@@ -125,8 +131,11 @@ pub struct ModuleActivation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActivationKindInfo {
+    /// The first module of the cluster.
     Install,
+    /// Replaced a different version, and kept its data.
     Change,
+    /// Replaced a module, and deleted its data.
     Reinstall,
     #[serde(untagged)]
     Unknown(String),
@@ -158,6 +167,7 @@ pub struct KeptModule {
 pub enum KeptReadiness {
     /// Compiled.
     Ready,
+    /// Completely stored, but not ready to run on this node yet.
     LoadedWhenNeeded,
     /// Chunks are missing.
     Incomplete,
@@ -173,13 +183,14 @@ pub struct FailedActivationInfo {
     #[serde(with = "text")]
     pub index: u64,
     pub hash: String,
-    /// A stable slug.
+    /// The stable name of the reason.
     pub code: String,
     pub message: String,
     /// Panics and traps that this node saw.
     pub lines: Vec<ModuleLine>,
 }
 
+/// The response to an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct UploadedModuleInfo {
@@ -196,7 +207,7 @@ pub struct UploadedModuleInfo {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Requires an empty store, or a module of the same name.
+    /// Acts as `Upgrade` for a module of the same name. Otherwise it requires an empty store, like `Install`.
     #[default]
     Auto,
     /// Requires an empty store.
@@ -213,15 +224,15 @@ pub enum Mode {
 pub struct ActivationOptions {
     #[serde(default, skip_serializing_if = "is_default")]
     pub mode: Mode,
-    /// Hash of the module that must be active now, or nothing is done. If absent, any module may
-    /// be.
+    /// Hash of the module that must be active now, or nothing is done. If absent, it does not
+    /// matter which module is active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
-    /// Accepts a majority of ready nodes instead of all.
+    /// Activates the module once a majority of the nodes has compiled it, instead of all.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
-    /// With `force`: fails if nodes still compile the module when the time is over. The client can
-    /// then wait for them with another request.
+    /// Matters only with `force`. If a node is still compiling the module after `wait_ms`, the request fails instead of
+    /// going ahead with a majority. The client can then wait longer, with another request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub wait_on: bool,
     /// Time for the nodes to get ready, at most 30 s.
@@ -255,7 +266,7 @@ pub enum ActivationOutcome {
     Activated,
     /// The module was active before the request.
     AlreadyActive,
-    /// The module was active before the request, which aborted a migration to another one.
+    /// The module was still active, but a migration to a different module was running. The request has aborted it.
     MigrationAborted,
     #[serde(untagged)]
     Unknown(String),
@@ -267,7 +278,7 @@ pub enum ActivationOutcome {
 pub struct ModuleLines {
     #[serde(with = "text")]
     pub node: u64,
-    /// The `after` of the next request.
+    /// To get the lines that follow, pass this as the parameter `after` of the next request.
     #[serde(with = "text")]
     pub next: u64,
     /// Oldest first.
@@ -292,7 +303,7 @@ pub struct ModuleLine {
     /// Only for the kind `log`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<LineLevel>,
-    /// The text of a line or panic, the slug of a trap, or the number of dropped lines.
+    /// By kind: the logged text, the message of a panic, the stable name of a trap, or the number of dropped lines.
     pub text: String,
     /// Source file of a `panic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -318,7 +329,7 @@ pub struct ModuleLine {
 pub enum LineKind {
     #[default]
     Log,
-    /// The module logged too much.
+    /// The module logged too much, so that lines were dropped.
     Dropped,
     Panic,
     Trap,
@@ -338,7 +349,7 @@ pub enum LineLevel {
     Unknown(String),
 }
 
-/// Returns true for an optional field that a request leaves out, because older nodes may not know it.
+/// A request leaves out the fields that have their default, because an older node refuses fields that it does not know.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,5 @@
-//! Conversions between payloads and JSON.
+//! The JSON of `/v1/payloads/convert`. A *payload* is the bytes of a command, a query or a reply, in the module's own
+//! encoding. Only the module can convert it to or from JSON, so tools ask a node.
 
 use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -37,7 +38,7 @@ pub struct ConversionRequest {
     pub index: Option<u64>,
 }
 
-/// The half that the request did not have.
+/// Has `json` if the request had `payload`, and the other way round.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ConversionResponse {

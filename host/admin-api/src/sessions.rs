@@ -1,4 +1,5 @@
-//! The sessions of clients.
+//! The JSON of `/v1/sessions`. A session is the cluster's record of a client. It caches the response to each command,
+//! so that a retry does not run the command again. A *request* goes from the module to the client.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::text;
 
-/// Most sessions in one response.
+/// Maximum number of sessions in one response.
 pub const PAGE_SESSIONS_MAX: usize = 1000;
 
 /// Some sessions, in order of id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SessionPage {
-    /// The state has at least the entries up to here.
+    /// The node has applied the log at least up to this index.
     #[serde(with = "text")]
     pub applied_index: u64,
     pub sessions: Vec<SessionInfo>,
@@ -26,6 +27,7 @@ pub struct SessionPage {
 #[serde(rename_all = "kebab-case")]
 pub struct SessionInfo {
     pub id: String,
+    /// The names and values that the client gave when it created the session.
     pub capabilities: BTreeMap<String, String>,
     /// The session expires after this time without a message from its client.
     pub timeout_ms: u32,
@@ -34,7 +36,7 @@ pub struct SessionInfo {
     pub generation: u64,
     /// The protocol version in which the session was created.
     pub protocol_version: u8,
-    /// The greatest command id that was executed or voided.
+    /// The largest command id that was executed, or that the client has voided so that it never runs.
     #[serde(with = "text")]
     pub last_executed: u64,
     /// The client has the responses to all commands below this id, so their cached responses are

@@ -1,4 +1,5 @@
-//! Snapshots that operators save, and archives.
+//! The JSON for backups: snapshots that operators download in chunks, and the archive of `quorate dev`. An *archive* is
+//! a copy of a cluster's snapshots and log.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ pub struct SnapshotInfo {
     /// Absent while the snapshot is being written, which takes minutes for a large state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks: Option<u64>,
-    /// Length of all chunks together. Absent for as long as `chunks`.
+    /// Length of all chunks together. Absent while `chunks` is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
@@ -28,6 +29,6 @@ pub struct SnapshotInfo {
 /// The archive that the process of a node keeps by itself. Only `quorate dev` has one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveInfo {
-    /// Absolute path on the host of the node.
+    /// Absolute path on the host of the node. Null if the node keeps no archive.
     pub directory: Option<String>,
 }

@@ -48,25 +48,26 @@ pub struct Status {
     /// The commit from which the binary was built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
-    /// Hash of the file `clients`. Absent without an identity.
+    /// Hash of the file `clients`, which lists the admitted public keys. Absent if the node is not secured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clients_hash: Option<String>,
     /// Version of the replicated list of clients that the node follows, and has on disk. Absent if it follows none.
     #[serde(default, with = "text::option", skip_serializing_if = "Option::is_none")]
     pub access_version: Option<u64>,
-    /// The node ignores the replicated list of clients.
+    /// The node admits only the clients in its file, and ignores the replicated list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub file_only: bool,
     /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
-    /// A warning that the node refuses all users, because it has no keys of their provider.
+    /// A warning that the node refuses all users, because it has no keys of their login provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<String>,
     /// A warning that another cluster uses addresses of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_cluster: Option<String>,
-    /// The seats whose nodes this leader has refused recently, because no operator has opened them.
+    /// The seats whose nodes this leader has refused recently, because no operator has opened them. A seat is a
+    /// stable position in the cluster, whose node gets a new id with each new data directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closed_seats: Vec<u64>,
     /// A warning that the disk is nearly full, or full.
@@ -180,6 +181,7 @@ impl Health {
     }
 }
 
+/// The hash of the state at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct HashAt {

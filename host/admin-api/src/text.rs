@@ -9,8 +9,7 @@ use humantime_serde::re::humantime::format_rfc3339_millis;
 use serde::de::Error as _;
 use serde::{Deserialize as _, Deserializer, Serializer};
 
-/// Formats microseconds since the Unix epoch as RFC 3339. Later years than 9999 become the end of
-/// 9999.
+/// Formats microseconds since the Unix epoch as RFC 3339. A time after the year 9999 becomes the end of that year.
 pub fn rfc3339(microseconds: u64) -> String {
     const MAX: u64 = 253_402_300_799_999_999;
     let since_epoch = Duration::from_micros(microseconds.min(MAX));

@@ -1,4 +1,9 @@
 //! Read access to one timeline of an archive: which states it can restore, and which entry belongs to a given time.
+//!
+//! An *archive* has the snapshots and the log that a backup has copied. A *timeline* is one history of the log, and a
+//! *segment* is an object with consecutive entries. A *span* is a snapshot with the entries that follow it without a
+//! gap. Times are microseconds since the Unix epoch. A [`Moment`] is a range of them, because a time that a person
+//! gives is less precise.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -24,6 +29,7 @@ pub struct Archive<'a> {
     pub timeline: TimelineId,
     pub catalog: &'a Catalog,
     pub(crate) store: &'a dyn Store,
+    /// The keys that decrypt the objects.
     pub(crate) keys: &'a Keys,
     pub(crate) contents: &'a Contents,
     /// Errors of damaged objects that a replay could skip, because other objects have the same data.
@@ -58,6 +64,7 @@ impl Archive<'_> {
     pub fn newest(&self) -> Result<Span> {
         let span = self.catalog.newest_span().ok_or_else(|| self.no_snapshot_error())?;
         let last = span.last;
+        // The last entry that the timeline should have.
         let end = self.contents.end(self.timeline).unwrap_or(0);
         if end <= last {
             return Ok(span);
@@ -75,8 +82,9 @@ impl Archive<'_> {
         ))
     }
 
-    /// Returns the time up to which a span has every command. This can be much later than its last entry, because an
-    /// idle cluster may write no entry for days.
+    /// Returns the time up to which a span has every command. For the span that ends the timeline, this is the last
+    /// time at which the backup was up to date. That can be long after its last entry, because an idle cluster may
+    /// write no entry for days.
     pub fn complete_until(&self, span: &Span) -> u64 {
         let ends_timeline = self.contents.end(self.timeline) == Some(span.last);
         if ends_timeline {
@@ -86,7 +94,7 @@ impl Archive<'_> {
         }
     }
 
-    /// Returns the recorded retention.
+    /// Returns for how long the archive keeps old states. `None` if it keeps everything.
     pub fn keep(&self) -> Option<Duration> {
         self.contents.promise(self.timeline).keep_us.map(Duration::from_micros)
     }
@@ -102,6 +110,7 @@ impl Archive<'_> {
             return Ok(Some(LogPosition { term: 0, index: span.last }));
         };
         let object = self.read(Name::Segment(*last_segment)).await?;
+        // The tip of a segment describes its last entry.
         Ok(object.tip.map(|tip| LogPosition { term: tip.term, index: tip.last }))
     }
 
@@ -110,6 +119,7 @@ impl Archive<'_> {
         self.passed_over.take()
     }
 
+    /// Remembers the errors of damaged objects that a replay has skipped.
     pub(crate) fn pass_over(&self, errors: Vec<Error>) {
         self.passed_over.borrow_mut().extend(errors);
     }
@@ -134,16 +144,18 @@ impl Archive<'_> {
     pub(crate) async fn locate(&self, moment: &Moment) -> Result<TimedEntry> {
         let span =
             self.span_at(moment).ok_or_else(|| self.no_state_error(&show(*moment.start())))?;
+        // Skip whole segments by their names. Then read the entries, until one is after the moment.
         let mut found = self.last_segment_end_before(&span, *moment.start());
         let mut log = LogReader::after(self, found.index);
         while let Some((_, segment)) = log.next().await? {
             for committed in &segment.entries {
                 let entry_time_us = time_of(&committed.entry);
                 if entry_time_us == 0 {
-                    // The first entry of a leader has no time, and must not inherit that of the entry before.
+                    // An entry without operations, such as the first one of a leader, has no time. It may have been
+                    // written after the moment, so it is never the result.
                     continue;
                 }
-                // As in `core`, the time advances even if the entry's own time is behind.
+                // As in `core`, each entry advances the time by at least 1 µs, even if the leader's clock went back.
                 let time_us = entry_time_us.max(found.time_us + 1);
                 if time_us > *moment.end() {
                     return Ok(found);
@@ -167,7 +179,8 @@ impl Archive<'_> {
         found
     }
 
-    /// Returns the entries from `time_us` on, as one range for each span.
+    /// Returns the entries from `time_us` on, as one range for each span. The archive lacks the entries between two
+    /// ranges. If `time_us` falls into such a gap, the first range is empty, and marks the start of the gap.
     pub(crate) async fn ranges_since(&self, time_us: u64) -> Result<Vec<ReplayRange>> {
         // Fails if the newest entries are missing.
         self.newest()?;
@@ -175,9 +188,8 @@ impl Archive<'_> {
         let earlier_span = spans.iter().rfind(|span| span.to_us < time_us);
         let mut ranges = Vec::new();
         for span in spans.iter().filter(|span| span.to_us >= time_us) {
-            let is_after_gap = ranges.is_empty() && span.from_us > time_us;
-            if is_after_gap && let Some(earlier) = earlier_span {
-                // `time_us` falls into a gap. An empty range at the start of the gap tells the caller so.
+            let begins_too_late = ranges.is_empty() && span.from_us > time_us;
+            if begins_too_late && let Some(earlier) = earlier_span {
                 ranges.push(ReplayRange { after: earlier.last, last: earlier.last });
             }
             let after = if time_us > span.from_us {

@@ -1,5 +1,9 @@
 //! The list of one timeline's objects. Their names alone tell which entries can be restored, so nothing here reads
 //! an object.
+//!
+//! A *timeline* is one history of the log in a backup. Its objects are *segments*, which hold consecutive entries, and
+//! snapshots, which are stored in *parts*. An *upload* is one attempt to store a snapshot. A *copier* is a process that
+//! writes these objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -23,7 +27,7 @@ pub struct Catalog {
 /// A snapshot and the entries that follow it without a gap. The state at each of them can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Index of the first snapshot.
+    /// Log index of the span's oldest snapshot.
     pub first: u64,
     /// Index of the last entry.
     pub last: u64,
@@ -32,6 +36,7 @@ pub struct Span {
     pub to_us: u64,
     /// Number of snapshots in the span.
     pub snapshots: u64,
+    /// Total size of its snapshots and segments.
     pub bytes: u64,
 }
 
@@ -49,7 +54,8 @@ impl Span {
 }
 
 impl Catalog {
-    /// Sorts all snapshots into `snapshots` and `broken` again. Call this after a listing.
+    /// Decides for each snapshot if it belongs in `snapshots` or in `broken`. Call this after a listing, because
+    /// [`Catalog::add`] does not check the parts.
     pub(crate) fn find_broken(&mut self) {
         let mut all = std::mem::take(&mut self.snapshots);
         all.extend(std::mem::take(&mut self.broken).into_keys());
@@ -144,13 +150,16 @@ impl Catalog {
         segment_ends.chain(snapshot_ends).max()
     }
 
-    /// Returns the entries in `promised` that cannot be restored. A gap includes the entry of the snapshot that ends
-    /// it: this entry is missing, even though the state after it can be restored.
-    pub(crate) fn gaps(&self, promised: RangeInclusive<u64>) -> Vec<RangeInclusive<u64>> {
-        let (first, last) = promised.into_inner();
+    /// Returns the entries in `required` that no span covers.
+    ///
+    /// For the spans 10 to 20 and 30 to 40, the gap is 21 to 30. The snapshot at 30 has the state after entry 30, but
+    /// the entry itself is missing.
+    pub(crate) fn gaps(&self, required: RangeInclusive<u64>) -> Vec<RangeInclusive<u64>> {
+        let (first, last) = required.into_inner();
         let mut gaps = Vec::new();
         let mut first_uncovered = first;
         for span in self.spans().iter().filter(|span| span.last >= first) {
+            // A gap precedes each span, except the one that contains `first`.
             if span.first > first {
                 gaps.push(first_uncovered..=span.first);
             }
@@ -162,7 +171,8 @@ impl Catalog {
         gaps
     }
 
-    /// Returns the newest snapshot that is not later than `time_us`. The states from then on need no older object.
+    /// Returns the *base* for `time_us`: the newest snapshot that is not later. The states from `time_us` on need no
+    /// object that is older than the base.
     pub(crate) fn base_for(&self, time_us: u64) -> Option<Upload> {
         let base = self.snapshots.iter().rfind(|snapshot| snapshot.time_us <= time_us)?;
         Some(base.upload)
@@ -194,7 +204,8 @@ impl Catalog {
             }
         }
         for segment in self.segments.keys() {
-            // The segment with the snapshot's own entry stays, because the cluster may have to confirm that entry.
+            // The segment with the snapshot's own entry stays, because a copier may have to compare that entry with the
+            // cluster's log.
             if segment.last < base.index {
                 names.push(Name::Segment(*segment));
             }
@@ -211,7 +222,7 @@ pub(crate) fn shortest_chain(
     let mut segments = segments.iter().peekable();
     let mut next_entry = index + 1;
     std::iter::from_fn(move || {
-        // Among the segments that begin early enough, take the one that reaches furthest.
+        // Among the segments that begin at or before `next_entry`, take the one that reaches furthest.
         let candidates =
             std::iter::from_fn(|| segments.next_if(|(segment, _)| segment.first <= next_entry));
         let (segment, bytes) = candidates.max_by_key(|(segment, _)| segment.last)?;

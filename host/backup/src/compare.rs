@@ -50,11 +50,12 @@ pub struct Summary {
     pub differing: u64,
     /// Answers that only have new fields, which clients ignore.
     pub extended: u64,
-    /// Requests during a migration, or to an earlier module that the candidate cannot replace.
+    /// Requests that were not compared: a migration was running, or the candidate cannot replace their module.
     pub skipped: u64,
 }
 
-/// Shows each answer after `since_us` that would be different with the candidate.
+/// Calls `show` for each answer that would be different with the candidate, from the time `since_us` on, in
+/// microseconds since the Unix epoch.
 ///
 /// # Errors
 /// If an object is damaged or missing, if the candidate cannot replace the module of the newest commands, or if
@@ -66,13 +67,7 @@ pub async fn compare<E: From<Error>>(
     since_us: u64,
     mut show: impl FnMut(Difference) -> Result<(), E>,
 ) -> Result<Summary, E> {
-    // Refuse an invalid file at once. The limits of the cluster are checked later, at the activation.
-    let limits = ModuleLimits {
-        module_bytes_max: u64::MAX,
-        memory_bytes_max: u64::MAX,
-        ..ModuleLimits::default()
-    };
-    host.engine().check(candidate.code, &limits).map_err(|why| Error::NotActivated(why.detail))?;
+    check_code(host, candidate.code)?;
     let mut trial = Trial {
         host,
         cluster: archive.timeline.cluster,
@@ -83,6 +78,7 @@ pub async fn compare<E: From<Error>>(
     };
     for range in archive.ranges_since(since_us).await? {
         let mut replay = Replay::up_to(archive, host, range.after).await?;
+        // A gap lies between two ranges, so the copy from the previous range is outdated.
         trial.copy = None;
         let observe = async |step: Step<'_>| {
             for difference in trial.follow(&step).await? {
@@ -93,12 +89,25 @@ pub async fn compare<E: From<Error>>(
         replay.follow_to(range.last, observe).await?;
         trial.summary.searched.push(range.entries());
     }
+    // A later activation clears the refusal. So only a refusal for the module of the newest commands is an error.
     match trial.refusal {
         Some(refusal) => Err(Error::NotActivated(refusal.reason).into()),
         None => Ok(trial.summary),
     }
 }
 
+/// Refuses an invalid file before the replay begins. The cluster's limits on sizes are checked at the activation.
+fn check_code(host: &dyn Host, code: &[u8]) -> Result<()> {
+    let limits = ModuleLimits {
+        module_bytes_max: u64::MAX,
+        memory_bytes_max: u64::MAX,
+        ..ModuleLimits::default()
+    };
+    host.engine().check(code, &limits).map_err(|why| Error::NotActivated(why.detail))?;
+    Ok(())
+}
+
+/// The state of a comparison, between the entries of the replay.
 struct Trial<'a> {
     host: &'a dyn Host,
     cluster: ClusterId,
@@ -111,6 +120,7 @@ struct Trial<'a> {
 
 /// A copy of the state in which the candidate has replaced the active module.
 struct CandidateState {
+    /// The temporary store with the copy.
     scratch: Scratch,
     comparison: Comparison,
 }
@@ -122,7 +132,8 @@ struct Refusal {
 }
 
 impl Trial<'_> {
-    /// Applies the entry of `step` to the copy too, and returns the answers that differ.
+    /// Applies the entry that the replay has just applied to the copy too, and returns the answers that differ. Makes
+    /// or drops the copy if necessary, and counts the entry's requests in the summary.
     async fn follow(&mut self, step: &Step<'_>) -> Result<Vec<Difference>> {
         if Entry::may_activate_module(step.content) {
             self.copy = None;
@@ -139,13 +150,15 @@ impl Trial<'_> {
             return Ok(Vec::new());
         };
         let engine = self.host.engine();
+        // A command may name the module that it is meant for, and the candidate would refuse it. Replace that name.
         comparison.address(&mut entry);
-        let would = scratch.apply(engine, step.result.index, &entry, step.skips)?.results;
+        let candidate_results =
+            scratch.apply(engine, step.result.index, &entry, step.skips)?.results;
         scratch.state.wait_for_capacity().await?;
         self.summary.compared += requests;
 
         let mut differences = Vec::new();
-        for found in comparison.differences(&entry, &step.result.results, &would) {
+        for found in comparison.differences(&entry, &step.result.results, &candidate_results) {
             if found.is_extended {
                 self.summary.extended += 1;
                 continue;
@@ -163,7 +176,8 @@ impl Trial<'_> {
         Ok(differences)
     }
 
-    /// Activates the candidate on a copy of the state before `step`, if that is possible.
+    /// Sets `self.copy` to a copy of the state before `step`, in which the candidate is active. Makes no copy without
+    /// an active module, during a migration, or if the candidate cannot replace the active module.
     async fn make_copy(&mut self, step: &Step<'_>) -> Result<()> {
         let Some(active) = query::active_module(&**step.before)? else { return Ok(()) };
         let was_refused =
@@ -174,12 +188,13 @@ impl Trial<'_> {
         let scratch = Scratch::new(self.host, self.cluster)?;
         scratch.copy_from(step.scratch).await?;
         let hash = stored_modules::hash_of(self.candidate.code);
-        if hash != active.hash
-            && let Some(failure) = self.activate(&scratch, hash, active.hash).await?
-        {
-            let reason = explain(&failure, &active.manifest);
-            self.refusal = Some(Refusal { module: active.hash, reason });
-            return Ok(());
+        if hash != active.hash {
+            let failure = self.activate(&scratch, hash, active.hash).await?;
+            if let Some(failure) = failure {
+                let reason = explain(&failure, &active.manifest);
+                self.refusal = Some(Refusal { module: active.hash, reason });
+                return Ok(());
+            }
         }
         let comparison = Comparison::new(&**step.before, &*scratch.view(), hash)?;
         self.copy = Some(CandidateState { scratch, comparison });
@@ -198,14 +213,18 @@ impl Trial<'_> {
         let argument = self.candidate.argument.to_vec();
         let operation = Operation::Activate { expected: Some(replaced), hash, argument };
         let mut activation = Activation::new(scratch, operation)?;
-        let seed = [0; 16];
-        while activation.step(self.host.engine(), seed)? && activation.failure.is_none() {
+        let random_seed = [0; 16];
+        loop {
+            let has_next_step = activation.step(self.host.engine(), random_seed)?;
+            if !has_next_step || activation.failure.is_some() {
+                return Ok(activation.failure);
+            }
             scratch.state.wait_for_capacity().await?;
         }
-        Ok(activation.failure)
     }
 }
 
+/// Says why the candidate could not take the place of the module `replaced`.
 fn explain(why: &NotActivated, replaced: &Manifest) -> String {
     let detail = match why {
         NotActivated::Rejected(rejection) => rejection.detail.clone(),

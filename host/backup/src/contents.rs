@@ -2,6 +2,10 @@
 //!
 //! The listing says what the archive has, and the record says what it should have. Copiers and readers both use the
 //! rules in this file to decide which objects the retention still needs, and which entries are lost.
+//!
+//! A *timeline* is one history of the log, and a *copier* is a process that writes it to the archive. For each
+//! timeline, the record has a *promise*: the entries that must be restorable, and the *retention*, which is the time
+//! for which old states are kept. Ages are measured by the record's own clock, which copiers advance.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,6 +74,7 @@ impl Contents {
 
         let mut has_accepted_losses = false;
         let mut add = |path: &str, bytes| match Name::parse(path) {
+            // An empty segment that exists only for release 0.1.2.
             Some((_, FENCE)) => {}
             Some((timeline, name)) => {
                 contents.catalogs.entry(timeline).or_default().add(name, bytes)
@@ -82,7 +87,7 @@ impl Contents {
 
         let lacks_record = contents.record_damage.as_ref().is_some_and(Error::is_missing);
         if lacks_record && contents.is_format_1() {
-            // Format 1 has no record.
+            // The first format of archives has no record, so nothing is damaged.
             contents.record_damage = None;
         }
         if has_accepted_losses {
@@ -95,6 +100,7 @@ impl Contents {
     /// Returns true if no snapshot was written in a format after 1. This includes an empty archive.
     fn is_format_1(&self) -> bool {
         let mut snapshots = self.catalogs.values().flat_map(|catalog| &catalog.snapshots);
+        // In format 1, the id of an upload is a random `u32`. Since then it is a time, which is larger.
         snapshots.all(|snapshot| snapshot.upload.id <= u64::from(u32::MAX))
     }
 
@@ -149,7 +155,8 @@ impl Contents {
             return Period { since_us: promise.since_us, until_us: promise.until_us };
         }
         let catalog = self.catalog(timeline);
-        // A restored cluster begins with a time from the past. In format 2, the id is the time of the upload.
+        // The snapshot of a restored cluster has a replicated time from the past. So use the time of its upload, if
+        // that is later. From format 2 on, the id of an upload is this time.
         let snapshot_times =
             catalog.snapshots.iter().map(|snapshot| snapshot.time_us.max(snapshot.upload.id));
         let segment_times = catalog.segments.keys().map(|segment| segment.time_us);
@@ -173,7 +180,7 @@ impl Contents {
         self.catalog(timeline).end().max(promised_end)
     }
 
-    /// Returns the promises of the timelines that began after `timeline` had ended.
+    /// Returns the promises of the *successors*: the timelines that began after `timeline` had ended.
     fn successors(&self, timeline: TimelineId) -> impl Iterator<Item = &Promise> {
         let ended_us = self.period(timeline).until_us;
         self.record.timelines.values().filter(move |other| other.since_us > ended_us)
@@ -187,15 +194,17 @@ impl Contents {
 
     /// Returns the oldest snapshot that the retention needs, or `None` if it needs all objects.
     pub(crate) fn base(&self, timeline: TimelineId) -> Option<Upload> {
-        // A timeline without a retention of its own keeps everything.
-        self.promise(timeline).keep_us?;
-        let keep_us = self.longest_retention_us(timeline)?;
+        // A timeline without a retention of its own keeps everything, even if a successor has one.
+        let own_keep_us = self.promise(timeline).keep_us;
+        let keep_us = own_keep_us.and_then(|_| self.longest_retention_us(timeline))?;
         let keep_since_us = self.record.clock_us.checked_sub(keep_us)?;
         self.catalog(timeline).base_for(keep_since_us)
     }
 
-    /// Returns true if a successor is as old as the retention, so that the whole timeline can be deleted. Until then,
-    /// an operator may find that the wrong state was restored, however old the timeline is.
+    /// Returns true if the whole timeline can be deleted, because a successor has existed for the longest retention.
+    ///
+    /// A successor comes from a restore. The delay gives an operator time to notice that the wrong state was restored.
+    /// A successor without a retention of its own does not count.
     pub(crate) fn is_expired(&self, timeline: TimelineId) -> bool {
         let Some(keep_us) = self.longest_retention_us(timeline) else { return false };
         self.successors(timeline).any(|successor| {
@@ -204,7 +213,8 @@ impl Contents {
         })
     }
 
-    /// Returns the entries whose states the timeline should be able to restore.
+    /// Returns the entries whose states the timeline should be able to restore: those of its promise, without the ones
+    /// that are too old for the retention.
     fn required_entries(&self, timeline: TimelineId) -> Option<RangeInclusive<u64>> {
         if self.is_expired(timeline) {
             return None;

@@ -1,10 +1,10 @@
 //! Copies the log and the snapshots of a running cluster to an archive, and deletes what is too old.
 //!
 //! The copier stores nothing outside the archive. It reads the archive when it starts, and may be killed at any
-//! moment. It repeats three steps:
+//! moment. A *timeline* is one history of the cluster's data. The copier repeats three steps:
 //!
 //! 1. Connect to the cluster, and choose the timeline: the cluster's newest one, or a new one if the cluster has
-//!    diverged from that.
+//!    *diverged*, which means that its log no longer continues that timeline.
 //! 2. Run two loops at once. One follows the log (`log.rs`). The other copies a snapshot when one is due
 //!    (`snapshots.rs`), and tidies the archive (`upkeep.rs`). Both change the archive through `ledger.rs`.
 //! 3. When the log loop finds that the cluster has left the timeline, stop both loops.
@@ -43,6 +43,7 @@ const WRITE_BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// Longest backoff after any other failure, as a multiple of [`Policy::interval`].
 const BACKOFF_INTERVALS_MAX: u32 = 8;
 
+/// The work of `quorate backup run`: copies from the cluster `source` to the archive in `store`.
 pub struct Copier<'a> {
     pub source: &'a dyn Source,
     pub store: &'a dyn Store,
@@ -84,8 +85,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Chooses the timeline to copy, and records it in the archive. This is the cluster's newest timeline, or the
-    /// next one if the cluster has `diverged` from the newest.
+    /// Chooses the timeline to copy, and records it in the archive. This is the cluster's newest timeline, unless that
+    /// is the one from which the cluster has just `diverged`. Then the next timeline begins.
     async fn enter_timeline(
         &self,
         ledger: &Ledger<'_>,
@@ -99,7 +100,8 @@ impl Copier<'_> {
         if diverged == Some(timeline) {
             timeline.number += 1;
             if ledger.contents().catalogs.contains_key(&first) {
-                // Release 0.1.2 must not take the end of the first timeline for the newest state.
+                // Release 0.1.2 knows only the first timeline, and would mistake its end for the newest state. This
+                // empty segment tells it that later entries exist.
                 store::put(self.store, &FENCE.path(first), Bytes::new()).await?;
             }
         }
@@ -124,7 +126,11 @@ impl Copier<'_> {
 
     /// Refuses a *stranger*: a cluster that cannot have the data of the archive, such as the new cluster of a node
     /// that has lost its disk. Otherwise the backup would look healthy while the real data expires.
+    ///
+    /// If the operator has named a cluster, only that one is accepted. Otherwise a cluster is accepted if the archive
+    /// has it already, if the archive is empty, or if the cluster may have inherited the archive's data.
     async fn check_cluster(&self, ledger: &Ledger<'_>, cluster: ClusterId) -> Result<()> {
+        // The first timeline stands for the cluster, also in the archive's list of strangers.
         let timeline = TimelineId::first(cluster);
         if let Some(wanted) = &self.policy.cluster {
             if timeline.matches(wanted) {
@@ -154,10 +160,10 @@ impl Copier<'_> {
         )))
     }
 
-    /// Returns false if the cluster began empty after `time_us`.
+    /// Returns false if the cluster began empty after `time_us`, as the first entries of its log show.
     ///
-    /// A restored cluster lacks its first entries. A repaired cluster has first entries that are older than the
-    /// archive.
+    /// A cluster with a new id can have old data in two ways. If it was restored from a backup, it lacks its first
+    /// entries. If it was repaired from the files of a node, its first entries are older than `time_us`.
     async fn may_have_data_from(&self, cluster: ClusterId, time_us: u64) -> Result<bool> {
         let first_entries = match self.source.log(cluster, 1).await? {
             LogPart::Purged => return Ok(true),
@@ -166,6 +172,7 @@ impl Copier<'_> {
         };
         for committed in &first_entries {
             let began_us = time_of(&committed.entry);
+            // The time is 0 for an entry without operations, such as a change of the membership.
             if began_us > 0 {
                 return Ok(began_us <= time_us);
             }
@@ -189,6 +196,7 @@ impl Copier<'_> {
         }
     }
 
+    /// Doubles the `previous` delay, up to the limit for this kind of error.
     fn backoff(&self, previous: Duration, error: &Error) -> Duration {
         let backoff_max = match error {
             Error::Store { action: StoreAction::Write, .. } => WRITE_BACKOFF_MAX,
@@ -211,6 +219,7 @@ impl Copier<'_> {
     }
 }
 
+/// Does what is due: lists the archive again, copies a snapshot, and *reviews* the archive (see `upkeep.rs`).
 async fn maintain_once(
     ledger: &Ledger<'_>,
     log: &LogCopy<'_>,

@@ -17,19 +17,19 @@ pub enum Error {
     /// The archive is intact, but does not have the requested time or entry.
     #[error("{0}")]
     Incomplete(String),
-    /// The archive lacks entries that its record promises.
+    /// The archive lacks entries that it should have, according to its own record.
     #[error("{0}")]
     Lost(String),
     /// The archive is encrypted, and no key fits.
     #[error("{0}")]
     Locked(String),
-    /// No timeline fits a request, or several do.
+    /// No timeline (one history of the data) matches a request, or several do.
     #[error("{0}")]
     Ambiguous(String),
     /// No node gave the copier what it asked for.
     #[error("{0}")]
     Cluster(String),
-    /// The module of a comparison cannot replace the active one.
+    /// The module given to `backup compare` cannot replace the active one.
     #[error("the module cannot be activated: {0}")]
     NotActivated(String),
     /// This machine failed.

@@ -33,7 +33,7 @@ pub struct Change {
     pub value: Option<Value>,
 }
 
-/// Shows each change of the module's `keys` after `since_us`, oldest first. Returns the ranges of entries
+/// Calls `show` for each change of the module's `keys` after `since_us`, oldest first. Returns the ranges of entries
 /// that were searched. There are several if the archive has gaps.
 ///
 /// # Errors

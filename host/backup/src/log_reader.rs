@@ -1,7 +1,7 @@
-//! Reads the log of a timeline in order, and fetches several segments ahead.
+//! Reads the archived log of a timeline in order, for a replay. Fetches several segments ahead.
 //!
-//! Segments may overlap. If one is damaged or missing, the reader continues with any other that has the next entry.
-//! It fails only if there is none.
+//! A *segment* is an object with consecutive entries, which are compressed in *frames*. Segments may overlap. If one is
+//! damaged or missing, the reader continues with any other that has the next entry. It fails only if there is none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,8 +22,8 @@ const READ_AHEAD_BYTES: u64 = 2 * FULL_OBJECT_BYTES;
 #[derive(Debug)]
 pub(crate) struct LogReader<'a> {
     archive: &'a Archive<'a>,
-    /// The last entry that was returned.
-    index: u64,
+    /// The index of the last entry that was returned.
+    last_returned: u64,
     /// The segments that may still be needed, with their sizes in bytes.
     segments: BTreeMap<SegmentName, u64>,
     /// The segments that were found damaged or missing.
@@ -35,11 +35,18 @@ pub(crate) struct LogReader<'a> {
 impl<'a> LogReader<'a> {
     pub(crate) fn after(archive: &'a Archive<'a>, index: u64) -> Self {
         let segments = archive.catalog.segments_after(index).collect();
-        Self { archive, index, segments, unusable: BTreeSet::new(), fetched: VecDeque::new() }
+        Self {
+            archive,
+            last_returned: index,
+            segments,
+            unusable: BTreeSet::new(),
+            fetched: VecDeque::new(),
+        }
     }
 
-    /// Returns the next entries with the name of their object, or `None` at the end of the span.
+    /// Returns the next entries with the name of their object, or `None` at the end of the log or at a gap.
     pub(crate) async fn next(&mut self) -> Result<Option<(SegmentName, Segment)>> {
+        // The errors of the segments that were tried for the next entry. They fail the call only if no segment is left.
         let mut damage: Vec<Error> = Vec::new();
         loop {
             if self.fetched.is_empty() {
@@ -51,16 +58,18 @@ impl<'a> LogReader<'a> {
                     None => Ok(None),
                 };
             };
-            let is_already_read = frame.as_ref().is_ok_and(|frame| frame.last <= self.index);
+            let is_already_read =
+                frame.as_ref().is_ok_and(|frame| frame.last <= self.last_returned);
             if is_already_read {
                 continue;
             }
             match frame.and_then(|frame| self.decode(name, &frame)) {
                 Ok(segment) => {
-                    // A segment that is missing because it was merged is not worth a report.
+                    // This segment has replaced those that failed. A missing one was probably just merged.
                     damage.retain(|error| !error.is_missing());
+                    // Remember the damaged ones, so that the command can report them.
                     self.archive.pass_over(damage);
-                    self.index = segment.last();
+                    self.last_returned = segment.last();
                     return Ok(Some((name, segment)));
                 }
                 Err(error @ Error::Damaged { .. }) => {
@@ -79,11 +88,11 @@ impl<'a> LogReader<'a> {
     async fn list_again(&mut self) -> Result<()> {
         let contents = Contents::read(self.archive.store).await?;
         let catalog = contents.catalog(self.archive.timeline);
-        self.segments = catalog.segments_after(self.index).collect();
+        self.segments = catalog.segments_after(self.last_returned).collect();
         Ok(())
     }
 
-    /// Makes the next fetch find a way without this segment.
+    /// Makes the next fetch use other segments instead of this one.
     fn exclude(&mut self, segment: SegmentName) {
         self.unusable.insert(segment);
         self.segments.retain(|name, _| !self.unusable.contains(name));
@@ -92,7 +101,11 @@ impl<'a> LogReader<'a> {
 
     /// Reads the next segments in parallel, and queues their frames.
     async fn fetch(&mut self) {
-        while self.segments.first_key_value().is_some_and(|(name, _)| name.last <= self.index) {
+        while self
+            .segments
+            .first_key_value()
+            .is_some_and(|(name, _)| name.last <= self.last_returned)
+        {
             self.segments.pop_first();
         }
         let archive = self.archive;
@@ -117,7 +130,9 @@ impl<'a> LogReader<'a> {
     fn segments_to_fetch(&self) -> Vec<SegmentName> {
         let mut names = Vec::new();
         let mut total_bytes = 0;
-        for (name, bytes) in shortest_chain(&self.segments, self.index).take(PARALLEL_REQUESTS) {
+        for (name, bytes) in
+            shortest_chain(&self.segments, self.last_returned).take(PARALLEL_REQUESTS)
+        {
             if total_bytes >= READ_AHEAD_BYTES {
                 break;
             }
@@ -135,18 +150,21 @@ impl<'a> LogReader<'a> {
             Segment::decode(&content).map_err(|error| self.archive.damaged(name, error))?;
         let first = segment.first();
         let last = segment.last();
-        if first > self.index + 1 || last != frame.last {
+        if first > self.last_returned + 1 || last != frame.last {
             return Err(self
                 .archive
                 .damaged(name, format!("it has the entries {first} to {last}")));
         }
-        segment.entries.retain(|committed| committed.entry.position.index > self.index);
+        segment.entries.retain(|committed| committed.entry.position.index > self.last_returned);
         Ok(segment)
     }
 
     /// Adds to the error of a damaged object how far the log could be read.
     fn with_progress(&self, error: Error) -> Error {
         let Error::Damaged { object, problem, .. } = error else { return error };
-        Error::damaged(object, format!("{problem}; the log is sound up to entry {}", self.index))
+        Error::damaged(
+            object,
+            format!("{problem}; the log is sound up to entry {}", self.last_returned),
+        )
     }
 }

@@ -14,7 +14,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Release 0.1.2 knows only the first timeline of a cluster, and would take its end for the newest state. This
+/// Release 0.1.2 knows only the first timeline of a cluster, and would mistake its end for the newest state. This
 /// empty segment tells it that later entries exist. Other releases ignore it.
 pub(crate) const FENCE: Name =
     Name::Segment(SegmentName { first: u64::MAX - 1, last: u64::MAX - 1, time_us: 0 });

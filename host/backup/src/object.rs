@@ -1,4 +1,4 @@
-//! The file format of segments and of the parts of snapshots.
+//! The file format of an archive's objects: *segments*, which hold consecutive log entries, and the parts of snapshots.
 //!
 //! ```text
 //! object  magic [8] | format u8 = 2 | length u32 | path | has a tip u8 | [tip] | count u32 | frames
@@ -8,8 +8,10 @@
 //! ```
 //!
 //! Numbers are big-endian. Only the content of a frame is encrypted, so objects can be checked and merged without a
-//! key. The magic and the checksum are as in format 1. So release 0.1.2 asks for a newer release when it reads a
-//! segment, and does not report damage.
+//! key.
+//!
+//! Release 0.1.2 knows only format 1, which has the same magic and checksum. So it recognises a segment in format 2 as
+//! intact, and asks for a newer release instead of reporting damage.
 
 mod format_1;
 mod frame;
@@ -34,7 +36,7 @@ pub(crate) const FULL_OBJECT_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Object {
-    /// The timeline's tip at the end of a segment. `None` for a part of a snapshot.
+    /// Identifies the history up to the segment's last entry; see [`crate::tip`]. `None` for a part of a snapshot.
     pub(crate) tip: Option<Tip>,
     pub(crate) frames: Vec<Frame>,
 }
@@ -45,7 +47,7 @@ impl Object {
         let path = name.path(timeline);
         let bytes = store::get(store, &path).await?.ok_or_else(|| Error::missing(&path))?;
         let damaged = |problem: String| Error::damaged(&path, problem);
-        // `None` if the object does not begin with the magic, as a part in format 1.
+        // `None` if the object does not begin with the magic, which is normal for a snapshot part in format 1.
         let format = bytes.strip_prefix(MAGIC).and_then(<[u8]>::first).copied();
         match (format, name) {
             (None, Name::Part(_, number)) => format_1::decode_part(&bytes, number).map_err(damaged),

@@ -1,4 +1,7 @@
 //! The entry point for reading an archive: lists it, and finds the timeline and the entry of a requested state.
+//!
+//! A *timeline* is one history of the data. A restore or a rollback of the disks begins a new one. The archive's
+//! *record* promises which entries each timeline has, and a promised entry that is missing is a *loss*.
 
 use std::cell::RefCell;
 
@@ -24,7 +27,7 @@ pub enum Point {
 pub struct Reader<'a> {
     store: &'a dyn Store,
     keys: Keys,
-    /// Limits the reader to the timelines that [match](TimelineId::matches) it.
+    /// The reader sees only the timelines that [match](TimelineId::matches) this string. An empty one matches all.
     selector: String,
     contents: Contents,
 }
@@ -57,6 +60,7 @@ impl<'a> Reader<'a> {
         timelines
     }
 
+    /// Returns the part of the archive that belongs to one timeline.
     pub fn archive(&self, timeline: TimelineId) -> Archive<'_> {
         Archive {
             store: self.store,
@@ -74,6 +78,7 @@ impl<'a> Reader<'a> {
     /// If there is none, or if two clusters were copied at the same time.
     pub fn current(&self) -> Result<Archive<'_>> {
         let all = self.timelines();
+        // A timeline has *begun* once it has had a snapshot. If none has, fall back on the last timeline.
         let mut begun = all.clone();
         begun.retain(|timeline| self.contents.has_begun(*timeline));
         let Some(&current) = begun.last().or_else(|| all.last()) else {
@@ -132,8 +137,9 @@ impl<'a> Reader<'a> {
 
     /// Finds the timeline and the entry of a time.
     ///
-    /// After a rollback, several timelines can contain the time. A timeline with an entry of exactly this time wins.
-    /// Otherwise the oldest timeline wins, because the cluster was in it at that time.
+    /// A timeline contains the time if it has states from then, or if a copier followed it then. After a rollback,
+    /// several timelines can contain the same time. A timeline with an entry of exactly this time wins. Otherwise the
+    /// oldest timeline wins, because the cluster was in it at that time.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let current = self.current()?;
         let mut oldest = None;
@@ -141,7 +147,8 @@ impl<'a> Reader<'a> {
             let archive = self.archive(timeline);
             let period = self.contents.period(timeline);
             let was_copied_then = (period.since_us..period.until_us).contains(moment.start());
-            if archive.span_at(moment).is_none() && !was_copied_then {
+            let has_states_from_then = archive.span_at(moment).is_some();
+            if !has_states_from_then && !was_copied_then {
                 continue;
             }
             let located = archive.locate(moment).await;
@@ -186,6 +193,7 @@ impl<'a> Reader<'a> {
     /// If the store fails.
     pub async fn accept_losses(&self) -> Result<()> {
         let mut losses = self.contents.losses();
+        // The list is replaced as a whole, so keep the losses that were accepted earlier.
         losses.retain(|loss| loss.is_accepted || loss.timeline.matches(&self.selector));
         record::save(self.store, ACCEPTED, &losses).await
     }

@@ -26,14 +26,15 @@ const CHECKSUM_LINE_BYTES: usize = 65;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Record {
-    /// The clock by which objects expire. It runs no faster than both the copier's clock and the cluster's.
+    /// The *record's clock*, by which objects expire. It advances no faster than the copier's clock, and no faster than
+    /// the cluster's. So one clock that jumps ahead cannot expire objects early.
     pub(crate) clock_us: u64,
     pub(crate) timelines: BTreeMap<TimelineId, Promise>,
-    /// Clusters that began empty at the addresses of the archive's cluster. They are not copied.
+    /// New, empty clusters that have answered at the addresses of the archive's cluster. They are not copied.
     pub(crate) strangers: BTreeSet<TimelineId>,
 }
 
-/// The settings of one timeline, and the states that it should have.
+/// The settings of one timeline (one history of the data), and the states that it should have.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Promise {
@@ -43,6 +44,7 @@ pub(crate) struct Promise {
     pub(crate) recipients: Vec<String>,
     /// The states from this entry to the tip can be restored. `None` until there is a snapshot.
     pub(crate) first: Option<u64>,
+    /// The last entry that the cluster has confirmed, with a digest.
     pub(crate) tip: Option<Tip>,
     /// The last time at which the archive had all entries of the leader, by the copier's clock.
     pub(crate) complete_us: u64,
@@ -52,16 +54,18 @@ pub(crate) struct Promise {
 }
 
 impl Record {
-    /// Adds what a copier knows to the stored record. A merge only extends promises, and keeps the stored settings.
-    pub(crate) fn merge(&mut self, known: &Self) {
-        self.clock_us = self.clock_us.max(known.clock_us);
-        self.strangers.extend(&known.strangers);
-        for (timeline, promise) in &known.timelines {
+    /// Merges `other`, a copier's own view, into the stored record. This only extends promises, and keeps the stored
+    /// settings.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.clock_us = self.clock_us.max(other.clock_us);
+        self.strangers.extend(&other.strangers);
+        for (timeline, promise) in &other.timelines {
             self.timelines.entry(*timeline).or_default().merge(promise);
         }
     }
 
-    /// Takes back the times that were written while a clock was ahead.
+    /// Corrects times that lie in the future, because a copier wrote them while its clock was ahead. The record's clock
+    /// goes back to `wall_us`. A `complete_us` that is more than an hour ahead is forgotten.
     pub(crate) fn drop_future_times(&mut self, wall_us: u64) {
         self.clock_us = self.clock_us.min(wall_us);
         for promise in self.timelines.values_mut() {
@@ -85,13 +89,13 @@ impl Record {
 }
 
 impl Promise {
-    fn merge(&mut self, known: &Self) {
-        self.fill_settings_from(known);
-        self.first = [self.first, known.first].into_iter().flatten().min();
-        self.tip = [self.tip, known.tip].into_iter().flatten().max_by_key(|tip| tip.last);
-        self.complete_us = self.complete_us.max(known.complete_us);
-        self.since_us = self.since_us.max(known.since_us);
-        self.until_us = self.until_us.max(known.until_us);
+    fn merge(&mut self, other: &Self) {
+        self.fill_settings_from(other);
+        self.first = [self.first, other.first].into_iter().flatten().min();
+        self.tip = [self.tip, other.tip].into_iter().flatten().max_by_key(|tip| tip.last);
+        self.complete_us = self.complete_us.max(other.complete_us);
+        self.since_us = self.since_us.max(other.since_us);
+        self.until_us = self.until_us.max(other.until_us);
     }
 
     /// Takes the retention and the recipients from `other`, unless they are set already.

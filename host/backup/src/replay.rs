@@ -1,7 +1,8 @@
 //! Rebuilds the state of a cluster: installs a snapshot, and applies the entries after it as a node does.
 //!
-//! Some segments carry the hash of the cluster's state after their last entry. A replay compares its own hash with
-//! each of them. The hash is rolling, so a match also proves all earlier states of the replay.
+//! The archive stores entries in *segments*. A *span* is a snapshot and the entries that follow it without a gap. Some
+//! segments carry the hash of the cluster's state after their last entry. A replay compares its own hash with each of
+//! them. The hash is rolling, so a match also proves all earlier states of the replay.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,8 +24,10 @@ use crate::log_reader::LogReader;
 use crate::names::{Name, SegmentName, SnapshotName};
 use crate::scratch::{Host, Scratch};
 
-/// Parts of a snapshot that are read at the same time. Each has up to 17 MiB.
+/// Number of snapshot parts (objects of the archive) that are read at the same time. Each has up to 17 MiB.
 const PARALLEL_PARTS: usize = 4;
+/// The total of a [`Stage`] whose number of steps is not known.
+const UNKNOWN_TOTAL: u64 = 0;
 
 /// A part of the work, for a progress bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +42,9 @@ pub enum Stage {
 #[derive(Debug)]
 pub struct Replay<'a> {
     archive: &'a Archive<'a>,
+    /// Provides the engine for modules and a disk, and shows the progress.
     host: &'a dyn Host,
+    /// The temporary store.
     scratch: Scratch,
     /// Index of the last applied entry.
     index: u64,
@@ -101,17 +106,17 @@ impl Export<'_> {
 }
 
 impl<'a> Replay<'a> {
-    /// Rebuilds the state after the entry at `index`. The calling thread runs modules, and needs the stack
-    /// for that.
+    /// Rebuilds the state after the entry at `index`. The calling thread runs modules, so it needs a large stack.
     ///
     /// # Errors
-    /// If the archive lacks this state, or every way to it has a damaged object.
+    /// If the archive lacks this state, or if damaged objects prevent rebuilding it.
     pub async fn up_to(archive: &'a Archive<'a>, host: &'a dyn Host, index: u64) -> Result<Self> {
         // Try the newest snapshot first, and fall back to older ones while they are damaged.
         let mut damage = Vec::new();
         for snapshot in archive.snapshots_for(index)? {
             match Self::open(archive, host, snapshot).await {
                 Ok(mut replay) => {
+                    // Remember the damage, so that the command can report it.
                     archive.pass_over(damage);
                     replay.run_to(index).await?;
                     return Ok(replay);
@@ -120,25 +125,28 @@ impl<'a> Replay<'a> {
                 Err(error) => return Err(error),
             }
         }
+        // There was at least one snapshot. Report the error of the newest.
         Err(damage.swap_remove(0))
     }
 
-    /// Makes a snapshot of the state, and then replays on to the next hash that a node has reported.
+    /// Makes a snapshot of the state. To check this state, then replays on to the next hash that a node has reported.
     ///
     /// # Errors
     /// If this hash differs, or an object on the way to it is damaged.
     pub async fn export(mut self) -> Result<Export<'a>> {
-        self.host.show_progress(Stage::WritingSnapshot, 0, 0);
+        self.host.show_progress(Stage::WritingSnapshot, 0, UNKNOWN_TOTAL);
         let view = self.scratch.state.view();
         let meta = query::meta(&*view)?;
         let module = query::active_module(&*view)?.map(|active| active.manifest);
+        // In its last phase, a migration only cleans up. It then holds back no events, and counts as complete.
         let migration = query::migration(&*view)?.filter(|migration| migration.holds_events());
         drop(view);
         let reader = self.scratch.export().await?;
+        let is_hash_checked = self.run_to_next_hash().await?;
         Ok(Export {
             time_us: meta.time_us,
             hash: meta.hash,
-            is_hash_checked: self.check_hash().await?,
+            is_hash_checked,
             module,
             migration_began: migration.map(|migration| migration.next.index),
             reader,
@@ -160,6 +168,7 @@ impl<'a> Replay<'a> {
         Ok(replay)
     }
 
+    /// Feeds the chunks of a snapshot to the store, as if a leader sent them. Then loads the active module.
     async fn install(&self, snapshot: SnapshotName) -> Result<()> {
         let Self { archive, host, scratch, .. } = self;
         let refused = |name, error| match error {
@@ -181,7 +190,7 @@ impl<'a> Replay<'a> {
             }
             parts_done += 1;
         }
-        host.show_progress(Stage::InstallingSnapshot, 0, 0);
+        host.show_progress(Stage::InstallingSnapshot, 0, UNKNOWN_TOTAL);
         let name = Name::Snapshot(snapshot);
         let received = receiver.finish().await.map_err(|error| refused(name, error))?;
         let index = scratch.state.install(received).await?.index;
@@ -192,13 +201,14 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Applies the entries up to `last`, and shows those with operations to `observe`.
+    /// Applies the entries up to `last`, and shows those with operations to `observe`. Compares the hash at the end of
+    /// each segment that has one.
     pub(crate) async fn follow_to<E: From<Error>>(
         &mut self,
         last: u64,
         mut observe: impl AsyncFnMut(Step<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let began = self.index;
+        let start = self.index;
         while self.index < last {
             let Some(mut current) = self.current.take() else {
                 if !self.read_segment().await? {
@@ -210,7 +220,7 @@ impl<'a> Replay<'a> {
                 && let Some(entry) = current.entries.pop_front()
             {
                 self.apply(entry, &mut observe).await?;
-                self.host.show_progress(Stage::ApplyingEntries, self.index - began, last - began);
+                self.host.show_progress(Stage::ApplyingEntries, self.index - start, last - start);
             }
             if !current.entries.is_empty() {
                 self.current = Some(current);
@@ -226,6 +236,7 @@ impl<'a> Replay<'a> {
         self.follow_to(last, async |_: Step<'_>| Ok(())).await
     }
 
+    /// Marks the state as checked if it has the cluster's `hash`. Otherwise reports the segment as damaged.
     fn compare_hash(&mut self, hash: [u8; 32], segment: SegmentName) -> Result<()> {
         if query::meta(&*self.scratch.state.view())?.hash != hash {
             let first = self.checked + 1;
@@ -257,7 +268,8 @@ impl<'a> Replay<'a> {
     ) -> Result<(), E> {
         let scratch = &self.scratch;
         let position = entry.position;
-        if entry.kind == EntryKind::Normal {
+        let has_operations = entry.kind == EntryKind::Normal;
+        if has_operations {
             let before: Arc<dyn StateView> = scratch.state.view();
             let engine = self.host.engine();
             let content = &*entry.content;
@@ -273,19 +285,19 @@ impl<'a> Replay<'a> {
             scratch.state.commit(position, BTreeMap::new(), membership);
         }
         self.index = position.index;
-        // Lets the caller notice a signal during a long segment.
+        // Yield now and then, so that the caller can handle Ctrl-C during a long segment.
         tokio::task::coop::consume_budget().await;
         Ok(scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
     }
 
     /// Replays on to the next hash that a node has reported. Returns the last entry with a checked hash.
     pub(crate) async fn finish(mut self) -> Result<u64> {
-        self.check_hash().await?;
+        self.run_to_next_hash().await?;
         Ok(self.checked)
     }
 
-    /// Replays on to a hash that covers the present state. Returns false if the span has none.
-    async fn check_hash(&mut self) -> Result<bool> {
+    /// Replays on to a hash that covers the current state. Returns false if the span has none.
+    async fn run_to_next_hash(&mut self) -> Result<bool> {
         let index = self.index;
         while self.checked < index {
             if let Some(last) = self.current.as_ref().map(|current| current.last) {

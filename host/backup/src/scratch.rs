@@ -43,13 +43,14 @@ pub(crate) struct Scratch {
 impl Scratch {
     pub(crate) fn new(host: &dyn Host, cluster: ClusterId) -> Result<Self> {
         let disk = host.new_disk().map_err(Error::fault)?;
+        // This store belongs to no node, so only the cluster's id matters.
         let identity = Identity { cluster: cluster.0, node: 0, incarnation: [0; 16] };
         let options = Options {
             flush_bytes: 24 << 20,
             unflushed_bytes_max: 64 << 20,
             cache_bytes: 64 << 20,
             spool_free_bytes_min: 0,
-            // A slow pipe may read an export for a long time.
+            // The spool is the file of an exported snapshot. A slow pipe may read it for a long time.
             spool_age_max: Duration::from_secs(7 * 24 * 3600),
             ..Options::default()
         };
@@ -72,6 +73,7 @@ impl Scratch {
         while let Some(chunk) = reader.chunk(receiver.next_chunk()).await.map_err(Error::fault)? {
             receiver.accept(receiver.next_chunk(), chunk).await.map_err(Error::fault)?;
         }
+        // Releases the exported snapshot, which is no longer needed.
         reader.snapshot().give_up();
         let received = receiver.finish().await.map_err(Error::fault)?;
         self.state.install(received).await?;

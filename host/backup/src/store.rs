@@ -14,7 +14,7 @@ pub use s3::S3Bucket;
 
 use crate::error::{Error, Result, StoreAction};
 
-/// Requests for small objects that run at the same time.
+/// Maximum number of concurrent requests for small objects.
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
 /// About twice the largest object that a copier writes.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;

@@ -12,8 +12,10 @@ pub(crate) const HOUR_US: u64 = 3_600_000_000;
 pub(crate) const DAY_US: u64 = 24 * HOUR_US;
 const SECONDS_PER_DAY: u64 = 86_400;
 
-/// A time that a person has given, as a range of microseconds since the Unix epoch. A time in milliseconds stands for
-/// all its thousand microseconds, because other commands print the time of an entry without its last digits.
+/// A time that a person has given, as a range of microseconds since the Unix epoch.
+///
+/// The range is usually a single microsecond. But some commands print the time of an entry only in milliseconds, and
+/// that text must still find the entry. So `12:00:00.123` stands for `12:00:00.123000` to `12:00:00.123999`.
 pub type Moment = RangeInclusive<u64>;
 
 /// The accepted spellings, without the day of the week and the time zone.
@@ -49,13 +51,13 @@ const ZONES: [(&str, &[&str]); 14] = [
     ("+1300", &["NZDT"]),
 ];
 
-/// Formats a time with all its digits, so that it selects its entry.
+/// Formats a time with all its digits, so that passing it back to a command selects the same entry.
 pub fn show(time_us: u64) -> String {
     const END_OF_9999: u64 = 253_402_300_799_999_999;
     format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(time_us.min(END_OF_9999))).to_string()
 }
 
-/// Formats a duration with days as its largest unit. humantime would make `11months 30days 3h 50m 24s` of `365d`.
+/// Formats a duration with days as its largest unit. humantime would print `365d` as `11months 30days 3h 50m 24s`.
 pub fn show_duration(duration: Duration) -> String {
     let days = duration.as_secs() / SECONDS_PER_DAY;
     let rest = Duration::from_secs(duration.as_secs() % SECONDS_PER_DAY);
@@ -107,7 +109,7 @@ fn is_in_milliseconds(text: &str) -> bool {
 }
 
 /// Rewrites a time for [`FORMATS`]: drops the day of the week, and moves the zone to the end, as an offset. Returns
-/// `None` if the zone is unknown.
+/// `None` if the zone is unknown. For example, `Fri Jan 15 09:00:00 CET 2027` becomes `Jan 15 09:00:00 2027 +0100`.
 fn normalize(text: &str) -> Option<String> {
     let mut words = Vec::new();
     let mut offset = None;

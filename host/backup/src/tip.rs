@@ -1,4 +1,5 @@
-//! The tip of a timeline, with which a copier checks that a cluster still has the archive's history.
+//! The tip of a timeline (one history of the data in an archive), with which a copier checks that a cluster still has
+//! the archive's history.
 //!
 //! The cluster's id, an index and a term prove nothing, because all three repeat after the disks of the nodes were
 //! rolled back. But each entry with operations has a random seed. So two histories that share such an entry also share
@@ -43,7 +44,7 @@ pub(crate) enum Continuation {
 }
 
 impl Tip {
-    /// Returns an empty tip that ends at `index`. Every history confirms it.
+    /// Returns an empty tip that ends at `index`. It covers no entry, so every history confirms it.
     pub(crate) fn after(index: u64, time_us: u64) -> Self {
         Self { first: index + 1, last: index, term: 0, time_us, digest: [0; 32] }
     }
@@ -75,7 +76,10 @@ impl Tip {
         self
     }
 
-    /// Fetches the entries of the tip again, compares their digest, and returns the entries after them.
+    /// Checks that the cluster still has this tip, and returns the entries after it.
+    ///
+    /// The request begins at `first`, so the cluster sends the entries of the tip again. If their digest is the same,
+    /// the cluster has the archive's history, and the rest of its answer is new.
     pub(crate) async fn follow(
         self,
         source: &dyn Source,
@@ -85,6 +89,7 @@ impl Tip {
         let mut theirs = Self::after(self.first.saturating_sub(1), 0);
         loop {
             let from = theirs.last + 1;
+            // True once all entries of the tip have arrived. A different digest would have ended the loop.
             let is_confirmed = from > self.last;
             let mut segment = match source.log(cluster, from).await? {
                 LogPart::Entries(segment) => segment,

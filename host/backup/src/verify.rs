@@ -1,7 +1,9 @@
 //! Proves that an archive can be restored, by replaying it.
 //!
 //! A copier may merge and delete objects meanwhile. So a missing object is not an error at once. At the end, the
-//! archive is listed again, and the promises in its record decide whether anything is lost.
+//! archive is listed again, and compared with the *promises* in its record: the entries that it should have.
+//!
+//! A *timeline* is one history of the data. A *span* is a snapshot and the entries that follow it without a gap.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +17,7 @@ use crate::reader::Reader;
 use crate::replay::Replay;
 use crate::scratch::Host;
 
-/// Objects of up to 17 MiB that are read at the same time.
+/// Number of objects that are read at the same time. Each has up to 17 MiB.
 const PARALLEL_OBJECTS: usize = 8;
 
 /// How much of an archive to verify.
@@ -38,7 +40,7 @@ pub struct Verified {
     pub time_us: u64,
     /// The archive lacks no command up to this time.
     pub complete_us: u64,
-    /// The last entry whose hash was compared with the cluster's.
+    /// The last entry whose hash was compared with the cluster's. 0 without a replay.
     pub hash_checked: u64,
     /// Number of snapshots that were checked.
     pub snapshots: u64,
@@ -79,6 +81,7 @@ async fn verify_timeline(
     }
     let spans = catalog.spans();
     let Some(newest) = spans.last() else { return Ok(None) };
+    // The checked range starts at the newest entry, and grows backwards with each snapshot.
     let mut verified = Verified {
         timeline,
         first: newest.last,
@@ -95,6 +98,7 @@ async fn verify_timeline(
         let index = snapshot.upload.index;
         let span = spans.iter().rfind(|span| span.first <= index);
         let span_end = span.map_or(index, |span| span.last);
+        // The entries after `verified.first` were already checked with a later snapshot.
         let end = span_end.min(verified.first);
         match verify_snapshot(archive, host, scope, *snapshot, end).await {
             Ok(hash_checked) => verified.hash_checked = verified.hash_checked.max(hash_checked),
@@ -149,10 +153,11 @@ async fn verify_snapshot(
     let mut replay = Replay::open(archive, host, snapshot).await?;
     replay.run_to(end).await?;
     let hash_checked = replay.finish().await?;
+    // A replay gets past a damaged object if another one has the same entries. That still fails the verification.
     if let Some(damage) = archive.take_passed_over().into_iter().next() {
         return Err(damage);
     }
-    // Where segments overlap, the replay has read only some of them.
+    // Where segments overlap, the replay has read only the shortest chain of them. Check the checksums of the others.
     for (replayed, _) in shortest_chain(&archive.catalog.segments, index) {
         if replayed.last > end {
             break;

@@ -1,4 +1,5 @@
-//! The replicated list of clients and operators. `core` only stores it: nodes check rights before the log.
+//! The replicated list of clients and operators. `core` only stores it: nodes check the rights of a request before it
+//! enters the log.
 
 use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
 
@@ -7,7 +8,7 @@ use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records
 pub struct AccessList {
     /// Grows by one with each change. 0 before the first.
     pub version: u64,
-    /// Public key of the cluster at the last change. It tells a restore whether the data goes to another cluster.
+    /// Public key of the cluster at the last change. It tells a restore whether the data goes to a different cluster.
     pub cluster_key: [u8; 32],
     /// Oldest first.
     pub keys: Vec<ClientKey>,
@@ -21,7 +22,7 @@ pub struct ClientKey {
     pub name: String,
     pub key: [u8; 32],
     pub rights: Rights,
-    /// The operator who added the key. Empty for a line of the file `clients`.
+    /// The operator who added the key. Empty if the key was taken from the file `clients` of a node's identity.
     pub added_by: String,
 }
 
@@ -31,14 +32,18 @@ pub struct RevokedKey {
     pub key: [u8; 32],
 }
 
-/// The rights of a key. The last four come from a line of the file `clients`, which does not say whether its
-/// name also has the certificate of an operator.
+/// The rights of a key. The `File` variants come from a line of the file `clients` of a node's identity. Such a line
+/// does not say whether the key's holder is also an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rights {
+    /// May send commands and queries.
     Client,
     QueryOnly,
+    /// May send commands and queries, and may change the cluster.
     Operator,
+    /// An operator who may send queries and look at the cluster, but may change nothing.
     Viewer,
+    /// An operator who may only read the status, the log and snapshots.
     Backup,
     FileCommandQuery,
     FileCommand,
@@ -53,12 +58,12 @@ pub struct AccessChange {
     pub replaces: u64,
     pub cluster_key: [u8; 32],
     pub add: Vec<ClientKey>,
-    /// May have keys that are only in the file `clients`.
+    /// May include keys that are not in the list, but only in the file `clients`.
     pub revoke: Vec<RevokedKey>,
 }
 
 impl AccessList {
-    /// Returns the list after a change, or `None` if the change was made for another version.
+    /// Returns the list after a change, or `None` if the change was made for a different version.
     pub fn after(mut self, change: &AccessChange) -> Option<Self> {
         if change.replaces != self.version {
             return None;

@@ -4,6 +4,9 @@
 //! `core` writes its own records, and the module writes its data. If the module fails at an
 //! operation, its writes for that operation are dropped, but those of `core` stay. The caller gets
 //! all writes of the entry, and must store them in one step.
+//!
+//! Each entry extends the *rolling hash*, which covers all entries, results and writes so far. Nodes compare it to
+//! find out if their states differ.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -95,7 +98,7 @@ pub struct ApplyStats {
     pub calls: u32,
     /// Traps of the module. A trap counts even if the repeated call succeeded.
     pub traps: Vec<Trap>,
-    /// Number of failed hooks.
+    /// Number of failed hooks: calls of the module for events, such as the end of a session.
     pub hook_failures: u32,
     /// Number of commands that got a cached response.
     pub cache_hits: u32,
@@ -142,6 +145,7 @@ pub fn apply_skipping(
     for (position, operation) in (0..).zip(operations) {
         let id = OperationId { index, position };
         executor.operation = CurrentOperation::new(id, skip::scope(skips, position));
+        // Such an operation was decided on the state before the entry, which the other operations may change.
         results.push(if operation.must_be_alone() && operations.len() > 1 {
             OperationResult::Refused(Refusal::Superseded)
         } else {
@@ -161,16 +165,19 @@ struct EntryExecutor<'a> {
     seed: [u8; 16],
     meta: StateMeta,
     limits: Limits,
-    /// Core level before the entry.
+    /// Core level before the entry: the version of the replicated behaviour (see [`levels`]).
     level: u32,
     /// Set if the entry is applied by the rules of [`levels::FIRST`].
     is_first_level: bool,
+    /// *Genesis* is the first entries of a cluster, which set its limits and its first module. Clients are refused
+    /// until it is complete.
     is_genesis_complete: bool,
     active: Option<ActiveModule>,
     migration: Option<Migration>,
-    /// Set by [`Operation::RefuseGrowth`].
+    /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so commands must not make the data larger.
     refuses_growth: bool,
-    /// Periods before which their shelf has no record left. Saves a search for each command.
+    /// Stored responses to idempotency keys expire by periods of time. For each period in this list, a scan in this
+    /// entry has found no earlier response left to delete. So later commands of the entry skip that scan.
     no_records_before: Vec<KeyPeriod>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,
@@ -187,13 +194,13 @@ struct EntryExecutor<'a> {
 /// The operation that is being applied.
 struct CurrentOperation {
     id: OperationId,
-    /// Set if an operator has the operation skipped.
+    /// Set if an operator has told the cluster to skip the operation.
     skip: Option<SkipScope>,
     /// Number of module calls so far.
     calls: u32,
     /// Number of requests that the module has sent so far.
     requests: u32,
-    /// Number of events that were deferred so far.
+    /// Number of events so far that must wait for the end of a migration.
     deferred_events: u32,
 }
 
@@ -280,8 +287,8 @@ impl<'a> EntryExecutor<'a> {
         })
     }
 
-    /// Applies an operation. If that panics, returns a fault that names the operation. The executor
-    /// must not be used after a fault.
+    /// Applies an operation of the encoded `entry`. If that panics, returns a fault that names the operation, so that
+    /// an operator can have it skipped. The executor must not be used after a fault.
     fn execute(&mut self, operation: &Operation, entry: &[u8]) -> Result<OperationResult, Fault> {
         let CurrentOperation { id, skip, .. } = self.operation;
         if skip == Some(SkipScope::Operation) {
@@ -358,6 +365,7 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn set_limits(&mut self, limits: &Limits) -> Result<OperationResult, EarlyExit> {
+        // If calls of the module are skipped, the check below cannot run.
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -365,7 +373,8 @@ impl<'a> EntryExecutor<'a> {
             // The next step of the migration might not fit into the new limits.
             return Err(Refusal::Migrating.into());
         }
-        // A node that restarts checks the active module against the limits.
+        // The active module must fit into the new limits, or a node could not load it after a restart. The first `?` is
+        // for a fault of this node, and the second for a module that does not fit.
         if let Some(active) = &self.active {
             activation::check(self.base, self.modules, active.hash, &limits.module)??;
         }
@@ -385,7 +394,8 @@ impl<'a> EntryExecutor<'a> {
         if self.is_first_level && raised.core > levels::FIRST {
             self.convert_first_level_timers()?;
         }
-        // A cluster has no idempotency keys before genesis is complete.
+        // From this level on, idempotency keys expire by the *key clock*. Existing keys were stored by replicated time,
+        // so the clock must start there. Before genesis is complete, no keys exist, and it can start at 0.
         let starts_key_clock = current.core < levels::KEY_CLOCK && raised.core >= levels::KEY_CLOCK;
         if starts_key_clock && self.is_genesis_complete {
             self.start_key_clock();
@@ -394,7 +404,7 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn begin_consistency_check(&mut self, start: &[u8], end: &[u8]) -> OperationResult {
-        // The next check begins at this end, even if another leader proposes it.
+        // Store the end of the range, so that the next check begins there, even if another leader proposes it.
         let key = keys::CONSISTENCY_CHECK_END.to_vec();
         if end.is_empty() {
             self.records.delete(key);
@@ -417,8 +427,8 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn set_membership_plan(&mut self, plan: &MembershipPlan) -> Result<OperationResult, EarlyExit> {
-        let present: Option<MembershipPlan> = self.records.read(keys::MEMBERSHIP_PLAN)?;
-        if plan.version != present.map_or(0, |present| present.version) + 1 {
+        let current: Option<MembershipPlan> = self.records.read(keys::MEMBERSHIP_PLAN)?;
+        if plan.version != current.map_or(0, |current| current.version) + 1 {
             return Err(Refusal::Superseded.into());
         }
         self.records.put(keys::MEMBERSHIP_PLAN.to_vec(), plan);
@@ -426,13 +436,14 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn change_access(&mut self, change: &AccessChange) -> Result<OperationResult, EarlyExit> {
-        let present: AccessList = self.records.read(keys::ACCESS_LIST)?.unwrap_or_default();
-        let changed = present.after(change).ok_or(Refusal::Superseded)?;
+        let current: AccessList = self.records.read(keys::ACCESS_LIST)?.unwrap_or_default();
+        let changed = current.after(change).ok_or(Refusal::Superseded)?;
         self.records.put(keys::ACCESS_LIST.to_vec(), &changed);
         Ok(OperationResult::Done)
     }
 
-    /// Ends the entry. The order of everything that is hashed must never change.
+    /// Ends the entry: merges the writes of `core` and of the module, extends the rolling hash, and stores it in the
+    /// metadata. The order of everything that is hashed must never change.
     fn finish(
         mut self,
         entry: &[u8],
@@ -442,7 +453,7 @@ impl<'a> EntryExecutor<'a> {
         let mut writes = self.records.into_writes();
         writes.merge(self.responses.into_writes());
         writes.merge(self.module.writes);
-        let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Hash);
+        let hash_timing = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Hash);
         let mut hash = EntryHash::new();
         hash.bytes(&self.meta.hash);
         hash.bytes(&self.index.to_be_bytes());
@@ -464,7 +475,7 @@ impl<'a> EntryExecutor<'a> {
         hash.bytes(&self.meta.hook_failures.to_be_bytes());
         skip::hash(skips, &mut hash);
         self.meta.hash = hash.finish();
-        drop(guard);
+        drop(hash_timing);
         writes.put(keys::META.to_vec(), self.meta.to_bytes());
         EntryResult {
             index: self.index,

@@ -33,7 +33,7 @@ pub trait Record: Sized {
 }
 
 /// Implements [`Record`] for structs. Their encoding has the listed fields, in this order. A field after a semicolon
-/// is not encoded, and gets its default.
+/// is not encoded, and gets its default. So `Point { x, y; cache }` encodes `x` and `y`. `Id { 0 }` is a tuple struct.
 macro_rules! struct_records {
     ($($type:ident { $($field:tt),* $(,)? $(; $unencoded:ident)? })*) => {$(
         impl $crate::codec::Record for $type {
@@ -54,7 +54,8 @@ macro_rules! struct_records {
 }
 pub(crate) use struct_records;
 
-/// Implements [`Record`] for enums without fields. Their encoding is one of the listed numbers.
+/// Implements [`Record`] for enums without fields. Their encoding is one of the listed numbers, as a byte. In
+/// `Side, "side" { Left = 1, Right = 2 }`, the string names the type in the error for an unknown number.
 macro_rules! enum_records {
     ($($type:ident, $name:literal { $($variant:ident = $number:literal),* $(,)? })*) => {$(
         impl $crate::codec::Record for $type {
@@ -156,6 +157,7 @@ impl DecodeError {
 #[derive(Debug)]
 pub struct RecordReader<'a> {
     rest: &'a [u8],
+    /// Length of the whole input, for the offsets in errors.
     length: usize,
 }
 
@@ -221,6 +223,7 @@ struct_records! {
     ModuleHash { 0 }
 }
 
+/// Implements [`Record`] for integer types, with the methods of the writer and the reader that have the type's name.
 macro_rules! number_records {
     ($($type:ident)*) => {$(
         impl Record for $type {

@@ -28,12 +28,20 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 pub const TIMER_KEY_BYTES_MAX: usize = 256;
 /// Largest payload of a timer, in bytes.
 pub const TIMER_PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// Number of keys that one scan or range deletion visits.
+/// Maximum number of keys that one scan or range deletion visits.
 pub const SCAN_KEYS_MAX: u32 = 10_000;
 /// Bytes that count for each put or delete, and for each session that a request goes to, in
 /// addition to the data. They stand for the memory of a record. Otherwise one command could write
 /// millions of short keys.
 pub const RECORD_BYTES: u64 = 128;
+
+/// The first byte of an encoded effect.
+const EFFECT_REQUEST: u8 = 1;
+const EFFECT_SET_TIMER: u8 = 2;
+const EFFECT_CANCEL_TIMER: u8 = 3;
+const EFFECT_CLOSE_SESSION: u8 = 4;
+/// The session id that a module sees in a call without a session.
+const NO_SESSION: [u8; 16] = [0; 16];
 
 /// Error of a host function.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +60,7 @@ impl From<Trap> for CallError {
     }
 }
 
-/// Host functions that a call may use.
+/// Host functions that a call may use. Each variant allows more than the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Access {
     /// None. For conversions between payloads and JSON.
@@ -97,7 +105,7 @@ pub struct OperationId {
     pub position: u32,
 }
 
-/// Store and limits of a module call. Collects the writes and effects of the call.
+/// Gives a module call access to the state, within its limits. Collects the writes and effects of the call.
 #[derive(Debug)]
 pub struct CallContext {
     /// State before the entry.
@@ -109,7 +117,7 @@ pub struct CallContext {
     effects: Vec<Effect>,
     access: Access,
     limits: ModuleLimits,
-    /// Usually [`RECORD_BYTES`].
+    /// [`RECORD_BYTES`], or 0 after [`CallContext::count_only_data`].
     record_bytes: u64,
     written_bytes: u64,
     effect_bytes: u64,
@@ -122,7 +130,7 @@ pub struct CallContext {
 }
 
 impl Default for CallContext {
-    /// Returns a context without a store.
+    /// Returns a context with [`Access::Nothing`].
     fn default() -> Self {
         Self::new(Arc::new(InMemoryState::default()), Access::Nothing, ModuleLimits::default())
     }
@@ -152,16 +160,17 @@ impl CallContext {
         self.client = client;
     }
 
-    /// Leaves [`RECORD_BYTES`] out of the limits, as the first core level does.
+    /// Leaves [`RECORD_BYTES`] out of the limits, as release 0.1.0 did ([`FIRST`](crate::levels::FIRST)).
     pub(crate) fn count_only_data(&mut self) {
         self.record_bytes = 0;
     }
 
-    /// Measures the time in host functions.
+    /// Sets the meter that measures the time in host functions.
     pub(crate) fn with_meter(self, meter: Option<Arc<dyn Meter>>) -> Self {
         Self { meter, ..self }
     }
 
+    /// Counts the time until the guard is dropped as time in host functions.
     fn measure(&self) -> PhaseGuard {
         PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::HostCalls)
     }
@@ -194,7 +203,7 @@ impl CallContext {
     /// Reads a key of the module.
     ///
     /// # Errors
-    /// [`Trap::NotAllowed`] without a store. [`Trap::WriteLimit`] if the key is too long.
+    /// [`Trap::NotAllowed`] with [`Access::Nothing`]. [`Trap::WriteLimit`] if the key is too long.
     pub fn get(&self, key: &[u8]) -> Result<Option<Value>, CallError> {
         let _guard = self.measure();
         self.require(Access::Reads)?;
@@ -203,15 +212,17 @@ impl CallContext {
     }
 
     /// Returns the name of the client to which a session belongs. `None` if the session did not exist
-    /// before this entry, or if its client had no key. The nil session stands for the client that
-    /// makes this call without a session.
+    /// before this entry, or if its client was not authenticated.
+    ///
+    /// A call without a session has the session id of all zeros. For this id, returns the name from
+    /// [`CallContext::set_client`].
     ///
     /// # Errors
-    /// [`Trap::NotAllowed`] without a store.
+    /// [`Trap::NotAllowed`] with [`Access::Nothing`].
     pub fn session_client(&self, session: SessionId) -> Result<Option<String>, CallError> {
         let _guard = self.measure();
         self.require(Access::Reads)?;
-        if session.0 == [0; 16] {
+        if session.0 == NO_SESSION {
             return Ok(self.client.clone());
         }
         let profile: Option<SessionProfile> = records::read(&*self.base, &keys::profile(session))?;
@@ -291,12 +302,13 @@ impl CallContext {
         let start = state_key(start)?;
         let end = match end {
             Some(end) => state_key(end)?,
+            // The first key after all keys of the module.
             None => vec![MODULE_DATA + 1],
         };
         let layers = [&self.writes, &self.entry_writes];
         let walked =
             scan_through(&layers, &*self.base, &start, Some(&end), order, &mut |key, value| {
-                visit(&key[1..], value)
+                visit(module_key(key), value)
             })?;
         self.keys_walked.fetch_add(walked, Ordering::Relaxed);
         Ok(())
@@ -320,10 +332,9 @@ impl CallContext {
         match &effect {
             Effect::Request { sessions, payload } => {
                 self.effect_bytes += sessions.len() as u64 * self.record_bytes;
-                // A larger request would not fit into a frame, and block the outbox forever.
-                if self.effect_bytes > self.limits.effect_bytes_max
-                    || payload.len() > REQUEST_BYTES_MAX
-                {
+                // A request that does not fit into a frame could never be sent, and would block all later ones.
+                let exceeds_frame = payload.len() > REQUEST_BYTES_MAX;
+                if self.effect_bytes > self.limits.effect_bytes_max || exceeds_frame {
                     return Err(Trap::EffectLimit.into());
                 }
             }
@@ -354,8 +365,8 @@ impl CallContext {
         self.entry_writes = entry_writes;
     }
 
-    /// Ends a call. Returns the writes of the entry from [`CallContext::begin`], and the writes and
-    /// effects of the call.
+    /// Ends a call. Returns, in this order: the `entry_writes` that [`CallContext::begin`] took, the
+    /// writes of the call, and its effects.
     pub(crate) fn finish(&mut self) -> (Overlay, Overlay, Vec<Effect>) {
         let writes = std::mem::take(&mut self.writes);
         let effects = std::mem::take(&mut self.effects);
@@ -365,7 +376,7 @@ impl CallContext {
 
     /// Returns the keys that the call has written, in ascending order. `None` is a deletion.
     pub fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&Value>)> {
-        self.writes.iter().map(|(key, value)| (&key[1..], value))
+        self.writes.iter().map(|(key, value)| (module_key(key), value))
     }
 
     pub fn effects(&self) -> &[Effect] {
@@ -396,17 +407,23 @@ fn state_key(key: &[u8]) -> Result<Vec<u8>, Trap> {
     Ok(state_key)
 }
 
+/// Removes the prefix that [`state_key`] has added.
+fn module_key(state_key: &[u8]) -> &[u8] {
+    &state_key[1..]
+}
+
+/// Decodes the format of docs/internals/module-abi.md, "Effects". Returns `None` if the bytes are invalid.
 fn decode_effect(encoded: &[u8]) -> Option<Effect> {
     let (tag, rest) = encoded.split_first()?;
-    match tag {
-        1 => {
+    match *tag {
+        EFFECT_REQUEST => {
             let (count, rest) = rest.split_first_chunk()?;
             let count = u32::from_le_bytes(*count) as usize;
             let (sessions, payload) = rest.split_at_checked(count.checked_mul(16)?)?;
             let sessions = sessions.as_chunks::<16>().0.to_vec();
             Some(Effect::Request { sessions, payload: payload.into() })
         }
-        2 => {
+        EFFECT_SET_TIMER => {
             let (due, rest) = rest.split_first_chunk()?;
             let (length, rest) = rest.split_first_chunk()?;
             let (key, payload) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -416,8 +433,8 @@ fn decode_effect(encoded: &[u8]) -> Option<Effect> {
                 payload: payload.into(),
             })
         }
-        3 => Some(Effect::CancelTimer { key: rest.to_vec() }),
-        4 => Some(Effect::CloseSession { session: rest.try_into().ok()? }),
+        EFFECT_CANCEL_TIMER => Some(Effect::CancelTimer { key: rest.to_vec() }),
+        EFFECT_CLOSE_SESSION => Some(Effect::CloseSession { session: rest.try_into().ok()? }),
         _ => None,
     }
 }

@@ -1,4 +1,7 @@
 //! Check of a module's data: the module decodes all stored values (docs/internals/module-abi.md).
+//!
+//! This shows, before a module is activated, whether it can read the existing data. The caller passes
+//! [`DataCheck::input`] to the module, and the outcome to [`DataCheck::add`], until that returns false.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +22,9 @@ pub struct DataCheck {
     pub error: Option<String>,
     /// The error is a trap, which names no value.
     pub has_trapped: bool,
-    /// First key of the next part.
+    /// First key of the next part. Empty before the first call, and after the last.
     pub next: Vec<u8>,
-    /// The module has begun to prepare the data, but has not finished.
+    /// The module has begun to prepare the data (to fill its indexes), but has not finished.
     pub is_unprepared: bool,
 }
 
@@ -34,7 +37,7 @@ impl DataCheck {
 
     /// Adds the outcome of a call. Returns true if the check needs another call.
     pub fn add(&mut self, outcome: Result<ModuleReturn, Trap>) -> bool {
-        let added = match outcome {
+        let needs_another_call = match outcome {
             Ok(ModuleReturn::Success(response)) => {
                 self.add_response(&response).ok_or(Trap::BadOutcome)
             }
@@ -45,14 +48,18 @@ impl DataCheck {
             Ok(ModuleReturn::NextStep(_)) => Err(Trap::BadOutcome),
             Err(trap) => Err(trap),
         };
-        added.unwrap_or_else(|trap| {
+        needs_another_call.unwrap_or_else(|trap| {
             self.error = Some(format!("the module trapped: {}", trap.slug()));
             self.has_trapped = true;
             false
         })
     }
 
-    /// Returns `None` if the response is invalid.
+    /// Returns whether another part follows, or `None` if the response is invalid. A response has these fields:
+    ///
+    /// ```text
+    /// decoded values u32 | length of the next key u32 | next key | unknown collections, separated by zero bytes
+    /// ```
     fn add_response(&mut self, response: &[u8]) -> Option<bool> {
         let (values, rest) = response.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;

@@ -8,6 +8,9 @@
 //! operation  kind u8 | fields; integers big-endian, byte strings with a u32 length
 //!            or 25 | position in a sequence [41] | a command with an idempotency key
 //! ```
+//!
+//! `[16]` stands for 16 bytes. A *sequence* is the numbered commands of a client without a session. The *generation* of
+//! a session counts its connections, so that the operations of an older connection can be refused.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +41,7 @@ pub struct Entry {
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// Creates a session. If the creation key has created one before, the client gets that one.
+    /// Creates a session. If an earlier attempt with the same creation key has created one, the client gets that one.
     CreateSession(NewSession),
     /// Continues a session over a new connection of its client.
     ContinueSession { session: SessionId },
@@ -54,12 +57,12 @@ pub enum Operation {
     /// Runs a command of a [user](crate::user), like `KeyedCommand`, but in the module's export for users.
     /// The header has no session and no client.
     UserCommand { header: KeyedCommandHeader, user: String, payload: Vec<u8> },
-    /// Removes requests up to this id from the session's outbox, because the client has them.
+    /// Removes the module's requests up to this id from the session's outbox, because the client has received them.
     Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
     /// Voids a request id. If its command was executed, the client gets the response. If not, the
     /// command will never be executed.
     Void(CommandHeader),
-    /// Fires a timer that is due. Does nothing if the timer was set to another time since then.
+    /// Fires a timer that is due. Does nothing if the timer was set to a different time since then.
     FireTimer {
         /// Encoded [`TimerEvent`](crate::keys::TimerEvent).
         name: Vec<u8>,
@@ -77,7 +80,7 @@ pub enum Operation {
     },
     /// Activates a module, and migrates the data if necessary.
     Activate {
-        /// Module that the new one replaces. If another one is active, nothing happens.
+        /// Module that the new one replaces. If a different one is active, nothing happens.
         expected: Option<ModuleHash>,
         hash: ModuleHash,
         /// Argument of `init` or `migrate`.
@@ -85,9 +88,9 @@ pub enum Operation {
     },
     /// Continues a migration. Does nothing if this is not the number of the next step.
     MigrationStep { number: u32 },
-    /// Activates a module with another name, without the data of the active one.
+    /// Activates a module with a different name, without the data of the active one.
     Reinstall {
-        /// Module that the new one replaces. If another one is active, nothing happens.
+        /// Module that the new one replaces. If a different one is active, nothing happens.
         expected: ModuleHash,
         hash: ModuleHash,
         data_policy: DataPolicy,
@@ -98,17 +101,17 @@ pub enum Operation {
     SetLimits(Limits),
     /// Raises the feature levels. A lower value has no effect.
     RaiseLevels(FeatureLevels),
-    /// Makes the nodes compare what they have stored in a range of keys. Without `end` the range
-    /// has no upper bound.
+    /// Makes the nodes compare what they have stored in a range of keys. With an empty `end`, the range has no upper
+    /// bound.
     ConsistencyCheck { start: Vec<u8>, end: Vec<u8> },
-    /// Ends genesis. Clients are served from now on.
+    /// Ends genesis, the first entries of a cluster. Clients are served from now on.
     GenesisMark {
         /// Hash of the genesis configuration, which is the same on every node.
         genesis: [u8; 32],
     },
     /// Deletes the code of a module that is not active.
     RemoveModule { hash: ModuleHash },
-    /// Replaces the membership plan. Its version must be greater by one than that of the present plan.
+    /// Replaces the membership plan. Its version must be one greater than that of the current plan.
     SetMembershipPlan(MembershipPlan),
     /// Adds keys to the list of clients, and revokes others.
     ChangeAccess(AccessChange),
@@ -137,15 +140,16 @@ pub struct KeyedCommandHeader {
     /// Hash of the idempotency key and of the client's name.
     pub key: [u8; 16],
     pub lifetime: KeyLifetime,
-    /// Hash of the request as the client wrote it. A repeat has the same one.
+    /// Hash of the request as the client wrote it. A repeat has the same hash.
     pub fingerprint: [u8; 16],
-    /// Module that encoded the payload. If another one is active, the command is refused.
+    /// Module that encoded the payload. If a different one is active, the command is refused.
     pub module: ModuleHash,
     /// Session that the module sees as the sender.
     pub session: Option<SessionId>,
     /// Name of the client. Empty if it has none.
     pub client: String,
-    /// The id of the sequence is hashed like `key`. Not part of the header's encoding.
+    /// Set if the client numbers its commands in a sequence. The id of the sequence is hashed like `key`. The position
+    /// is encoded in front of the operation, and not with the header.
     pub position: Option<SequencePosition>,
 }
 
@@ -161,7 +165,7 @@ pub struct NewSession {
     /// Requested timeout in milliseconds. 0 means the default of the cluster.
     pub timeout_ms: u32,
     pub numbering: RequestNumbering,
-    /// Capabilities that the client declares.
+    /// Names and values with which the client describes itself to the module, such as the jobs that it takes.
     pub capabilities: BTreeMap<String, String>,
 }
 
@@ -217,7 +221,7 @@ impl Entry {
     }
 
     /// Returns true if an encoded entry may activate a module. Decodes only its first operation, because
-    /// such an operation must be alone.
+    /// an operation that activates a module [must be alone](Operation::must_be_alone) in its entry.
     pub fn may_activate_module(bytes: &[u8]) -> bool {
         /// Format, time, seed and number of operations.
         const HEADER_BYTES: usize = 1 + 8 + 16 + 4;
@@ -254,6 +258,7 @@ impl Operation {
             | Self::GenesisMark { .. }
             | Self::RemoveModule { .. } => 1,
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
+            // A command with a position in a sequence needs a higher level than the same command without one.
             _ if self.position().is_some() => 7,
             Self::ChangeAccess(_) => crate::levels::ACCESS,
             Self::KeyedCommand { .. } => 3,
@@ -287,11 +292,13 @@ impl Operation {
 
     /// Returns an upper bound of the encoded size, in bytes.
     pub fn bytes_bound(&self) -> usize {
+        /// Upper bound for the fields of fixed size, in any operation.
         const FIXED: usize = 256;
         const PLANNED_MEMBER_BYTES: usize = 64;
         FIXED
             + match self {
                 Self::CreateSession(NewSession { capabilities, .. }) => {
+                    // The key and the value each have a length of 4 bytes.
                     capabilities.iter().map(|(key, value)| key.len() + value.len() + 8).sum()
                 }
                 Self::Command { payload, .. } | Self::KeyedCommand { payload, .. } => payload.len(),
@@ -309,20 +316,20 @@ impl Operation {
     }
 }
 
-/// Kind that gives the operation after it a position in a sequence.
-const POSITION: u8 = 25;
+/// This byte, in place of an operation's kind, announces a position in a sequence. The operation follows the position.
+const POSITION_MARKER: u8 = 25;
 
 impl Record for Operation {
     fn encode(&self, out: &mut RecordWriter) {
         if let Some(position) = self.position() {
-            out.u8(POSITION).raw(&position.to_bytes());
+            out.u8(POSITION_MARKER).raw(&position.to_bytes());
         }
         self.encode_fields(out);
     }
 
     fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
         let kind = input.u8()?;
-        if kind != POSITION {
+        if kind != POSITION_MARKER {
             return Self::decode_fields(kind, input);
         }
         let bytes = input.array()?;
@@ -339,7 +346,8 @@ impl Record for Operation {
     }
 }
 
-/// Encodes an operation as its kind and the listed fields, in this order.
+/// Defines `encode_fields` and `decode_fields`. Each line has the byte for the kind of an operation, its variant, and
+/// its fields in the order of their encoding.
 macro_rules! operation_records {
     ($($number:literal $variant:ident $(($inner:ident))? $({ $($field:ident),* })?)*) => {
         impl Operation {

@@ -1,9 +1,12 @@
 //! Storage and expiry of the responses to commands with an idempotency key, or with a number in a sequence.
 //!
-//! A response is filed under the period in which its command ran, and expires with this period. Idempotency keys are
-//! random, so a flush rewrites most pages of the current period. From [`SEQUENCES`](crate::levels::SEQUENCES) on, a
-//! period is a minute, which keeps this cost small. [`KeyFilters`] then save the search in all earlier periods. Below
-//! this level, a period is as long as the lifetime of its keys, and they expire when the next period has ended.
+//! Time is divided into *periods*. A response is stored under the period in which its command ran, and all responses
+//! of a period expire together. The length of a period depends on the cluster's [core level](crate::levels):
+//!
+//! - From [`SEQUENCES`](crate::levels::SEQUENCES) on, a period is a minute. Idempotency keys are random, so each flush
+//!   rewrites most disk pages of the current period, and a short period has few pages. In return, a key must be looked
+//!   up in many periods. [`KeyFilters`] avoid most of these lookups.
+//! - Below this level, a period is as long as the lifetime of its keys. They expire when the next period has ended.
 //!
 //! Periods do not follow replicated time, because one jump of it would expire all keys, and their commands
 //! would run again. They follow the *key clock*, which counts minutes. A leader advances it when a minute
@@ -28,7 +31,14 @@ pub const KEPT_BYTES_MAX: u64 = 16 << 10;
 
 pub(crate) const LIFETIMES: [KeyLifetime; 2] = [KeyLifetime::Minutes, KeyLifetime::Hours];
 
-/// The records of one lifetime whose periods have one length.
+/// A *shelf* is a separate range of the state, for the records with one lifetime and one length of period:
+///
+/// | shelf | lifetime | period |
+/// |---|---|---|
+/// | `Minutes` | 5 minutes | 5 minutes |
+/// | `Hours` | 60 minutes | 60 minutes |
+/// | `MinutesByMinute` | 5 minutes | 1 minute |
+/// | `HoursByMinute` | 60 minutes | 1 minute |
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum KeyShelf {
@@ -59,13 +69,15 @@ impl KeyShelf {
         matches!(self, Self::MinutesByMinute | Self::HoursByMinute)
     }
 
-    /// On the key clock, a key counts as a minute younger than it is. So a repeat that the client sent in time has a
-    /// minute to reach the log.
+    /// `minute` is the time of the key clock. A key stays valid for one minute more than its lifetime. So a repeat that
+    /// the client sent in time has a minute to reach the log.
     fn valid_periods(self, minute: u64, level: u32) -> ValidPeriods {
         let lifetime = if matches!(self, Self::Minutes | Self::MinutesByMinute) { 5 } else { 60 };
         if self.is_by_minute() {
             return ValidPeriods { oldest: minute.saturating_sub(lifetime + 1), newest: minute };
         }
+        // With long periods, a key from the last minute of a period goes into the next period. That gives it the extra
+        // minute.
         let grace_minutes = if level >= levels::KEY_CLOCK { 1 } else { 0 };
         ValidPeriods {
             oldest: (minute / lifetime).saturating_sub(1),
@@ -83,6 +95,7 @@ impl KeyShelf {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyPeriod {
     pub shelf: KeyShelf,
+    /// The time of the key clock, divided by the length of a period.
     pub number: u64,
 }
 
@@ -107,8 +120,8 @@ impl KeyPeriod {
         valid.skip(1)
     }
 
-    /// Returns the range of the earlier records on the shelf. It leaves out those that were deleted, because a scan
-    /// would walk over all their keys.
+    /// Returns the range of the shelf's records that are older than this period. The range starts where the deletion of
+    /// expired records has stopped. Otherwise a scan would walk over all their tombstones.
     pub(crate) fn records_before(self, state: &dyn StateView) -> Result<KeyRange, Fault> {
         let start = match state.get(&keys::keyed_responses_begin(self.shelf))? {
             Some(start) => start.to_vec(),
@@ -118,6 +131,7 @@ impl KeyPeriod {
         Ok((start, self.start()))
     }
 
+    /// Returns the smallest state key of this period.
     fn start(self) -> Vec<u8> {
         keys::keyed_response(self, &[0; 16])
     }
@@ -186,6 +200,7 @@ impl StoredKeys {
             let minute = KeyLedger::read(state, lifetime)?.minute;
             for &shelf in KeyShelf::all(lifetime, level) {
                 let first_valid = shelf.oldest(minute, level).start();
+                // Look only at the oldest record of the whole shelf.
                 let (start, end) = KeyPeriod { shelf, number: u64::MAX }.records_before(state)?;
                 state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
                     let oldest = if *key < *first_valid { Self::Expired } else { Self::Valid };

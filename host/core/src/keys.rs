@@ -14,18 +14,18 @@
 //! 0f                                 list of clients
 //! 10 session[16]                     session profile: options from the creation of a session
 //! 11 session[16]                     session progress: generation, request ids, counters
-//! 12 session[16] request u64         cached response, until the core level is 3
-//! 12 session[16] index u64 00        cached responses to the commands of the entry with this index
+//! 12 session[16] request u64         cached response, below core level 3
+//! 12 session[16] index u64 00        from level 3 on: cached responses to the commands of the entry with this index
 //! 13 session[16] request u64         request to a client that it has not acknowledged (outbox)
 //! 14 index u64 position u32 n u32    payload of such requests
 //! 15 creation key[16]                session that was created with the key
 //! 16 index u64 position u32 n u32    number of outboxes that share a payload, if more than one
 //! 17 shelf u8 period u64 key[16]     response to a command with an idempotency key
 //! 17 03 period u64 id[16] number u64 response to a command of a sequence; with the number 0, its progress
-//! 18 shelf u8                        first key of such records that may still exist
-//! 19 lifetime u8                     key clock, and size of such records
+//! 18 shelf u8                        first key with the prefix 17 on this shelf that may still exist
+//! 19 lifetime u8                     key clock, and total size of the records with the prefix 17
 //! 1a id[16]                          numbers that a sequence has used
-//! 1b                                 horizon: highest date in the deleted ones of these records
+//! 1b                                 horizon: highest date in any deleted record with the prefix 1a
 //! 20 due u64 name                    timers by time
 //! 21 name                            timers by name: 00 and the module's key, or 01 and a session
 //! 30 module hash[32]                 module: number of chunks, and how many are stored
@@ -37,7 +37,12 @@
 //! 52 session[16]                     key of the session's deferred acknowledgement
 //! ```
 //!
-//! At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
+//! `index position n` names an operation, by its log entry and its position there, and then the n-th payload or event
+//! of this operation. At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
+//!
+//! Responses to idempotency keys are filed by *periods* of time, which the *key clock* measures. A *shelf* holds the
+//! periods of one lifetime and one length ([`crate::idempotency`]). A *sequence* is the numbered commands of a client
+//! without a session. Their numbers may be *dates*: microseconds since the Unix epoch (`apply/sequence_memory.rs`).
 //!
 //! Integers are big-endian, so that keys are in numeric order. Functions that return a
 //! [`KeyRange`] give the range of all keys of a kind.
@@ -125,18 +130,21 @@ pub fn response(session: SessionId, request: RequestId) -> Vec<u8> {
     concat(RESPONSE, &[&session.0, &request.0.to_be_bytes()])
 }
 
+/// Returns the key of the one record with all responses to a session's commands in the entry `index`.
 pub fn shared_responses(session: SessionId, index: u64) -> Vec<u8> {
     concat(RESPONSE, &[&session.0, &index.to_be_bytes(), &[0]])
 }
 
 /// Returns the request id of a [`response`] key, and `None` for a [`shared_responses`] key.
 pub fn request_of_response(key: &[u8]) -> Option<RequestId> {
+    // Skip the prefix (1 byte) and the session (16).
     let id = key.get(17..)?.try_into().ok()?;
     Some(RequestId(u64::from_be_bytes(id)))
 }
 
 /// All cached responses of a session.
 pub fn responses(session: SessionId) -> KeyRange {
+    // At most 9 bytes follow the session in a key, so ten times 0xff is above all of them.
     (concat(RESPONSE, &[&session.0]), concat(RESPONSE, &[&session.0, &[0xff; 10]]))
 }
 
@@ -171,7 +179,7 @@ pub fn keyed_response(period: KeyPeriod, key: &[u8; 16]) -> Vec<u8> {
     concat(KEYED_RESPONSE, &[&[period.shelf as u8], &period.number.to_be_bytes(), key])
 }
 
-/// Returns the key of a record of a sequence.
+/// Returns the key of the response to the command `number` of a sequence. The number 0 has the sequence's progress.
 pub fn in_sequence(period: KeyPeriod, sequence: &[u8; 16], number: u64) -> Vec<u8> {
     let KeyPeriod { shelf, number: period } = period;
     concat(
@@ -182,17 +190,21 @@ pub fn in_sequence(period: KeyPeriod, sequence: &[u8; 16], number: u64) -> Vec<u
 
 /// Returns the idempotency key of a [`keyed_response`], or the id in a key [`in_sequence`].
 pub fn key_of_keyed_response(key: &[u8]) -> Option<&[u8; 16]> {
+    // Skip the prefix (1 byte), the shelf (1) and the period (8).
     key.get(10..)?.first_chunk()
 }
 
+/// Returns the key of the record that says where the undeleted responses of a shelf begin.
 pub fn keyed_responses_begin(shelf: KeyShelf) -> Vec<u8> {
     concat(KEYED_RESPONSES_BEGIN, &[&[shelf as u8]])
 }
 
+/// Returns the key of the record with the key clock of a lifetime, and the size of its responses.
 pub fn key_ledger(lifetime: KeyLifetime) -> Vec<u8> {
     concat(KEY_LEDGER, &[&[lifetime as u8]])
 }
 
+/// Returns the key of the record with the numbers that a sequence has used. It outlasts the sequence's responses.
 pub fn sequence_record(sequence: &[u8; 16]) -> Vec<u8> {
     concat(SEQUENCE_RECORD, &[sequence])
 }
@@ -206,7 +218,7 @@ pub fn sequence_records() -> KeyRange {
 pub enum TimerEvent<'a> {
     /// A timer that the module has set, with the module's key.
     Module(&'a [u8]),
-    /// The end of a session. The module failed when it got this event before.
+    /// The end of a session. The module has failed at this event, so the timer repeats it.
     SessionEnd(SessionId),
 }
 
@@ -223,8 +235,8 @@ impl<'a> TimerEvent<'a> {
         }
     }
 
-    /// Returns true for a timer with which a library works through a table (docs/internals/module-abi.md, "Background
-    /// work"). Commands go before such timers.
+    /// Returns true for a timer with which the module's library works through a table (docs/internals/module-abi.md,
+    /// "Background work"). The leader gives commands priority over such timers.
     pub fn is_background(self) -> bool {
         let prefixes = [BACKGROUND_TIMER, REPAIR_TIMER];
         matches!(self, Self::Module(key) if prefixes.iter().any(|prefix| key.starts_with(prefix)))

@@ -25,8 +25,8 @@
 /// - A session can be created again after its client has used it.
 pub const FIRST: u32 = 1;
 
-/// Level that every node supports which can be in a cluster with this one. A new leader raises the
-/// level to this one before it serves clients, even if a member does not answer.
+/// Level that is supported by every release that can share a cluster with this release. A new leader raises the cluster
+/// to this level before it serves clients, even if a member does not answer.
 pub const COMMON: u32 = 3;
 
 /// Level that adds these rules for commands with an idempotency key:
@@ -40,8 +40,8 @@ pub const KEY_CLOCK: u32 = 4;
 
 /// Level that adds these rules for a change of the module:
 ///
-/// - The new module prepares the data before it becomes active, if it has the export for that. It can
-///   then ask for the existing sessions.
+/// - The new module prepares the data (fills its indexes) before it becomes active, if it has the export for that. It
+///   can then ask for the existing sessions.
 /// - After a reinstallation, the module gets each existing session as a new one.
 pub const PREPARATION: u32 = 5;
 
@@ -51,7 +51,8 @@ pub const USERS: u32 = 6;
 /// Level that adds the operation `ChangeAccess`.
 pub const ACCESS: u32 = 7;
 
-/// Level from which all members accept the certificate of a seat, so that a leader may admit a node to one.
+/// Level from which all members accept the certificate of a seat, so that a leader may admit a node to one. A seat is a
+/// stable position in a cluster, whose node gets a new id with each new data directory.
 pub const SEATS: u32 = 7;
 
 /// Level that adds these rules for commands without a session:

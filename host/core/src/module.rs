@@ -44,7 +44,7 @@ pub enum Export {
     PayloadFromJson,
     /// `quorate_payload_to_json`
     PayloadToJson,
-    /// `_quorate_prepare`
+    /// `_quorate_prepare`, in which a new module fills its indexes
     Prepare,
     /// `_quorate_user_command`
     UserCommand,
@@ -174,7 +174,7 @@ pub struct CallResult {
     pub discard_instance: bool,
 }
 
-/// Loads modules and creates instances of them.
+/// Loads modules and creates instances of them. *Admission* is the check that a module must pass before it may run.
 pub trait Modules: fmt::Debug + Send + Sync {
     /// Checks `code` against the admission rules and the limits, and compiles it. Does nothing if
     /// the module is loaded already.
@@ -339,7 +339,8 @@ impl ModuleRejection {
     }
 }
 
-/// Replicated limits of a module, and of one operation.
+/// Replicated limits of a module, and of one operation. *Fuel* measures executed instructions. An *effect* is an action
+/// besides a write, such as setting a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModuleLimits {
     /// Size of the module's code.

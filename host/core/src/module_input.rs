@@ -17,7 +17,9 @@ pub mod tag {
     pub const MIGRATE: u8 = 8;
     /// A further step of a migration.
     pub const MIGRATE_STEP: u8 = 9;
+    /// Asks the module to decode a part of its data, to prove that it can read it.
     pub const CHECK_DATA: u8 = 10;
+    /// A step of the preparation, in which a new module fills its indexes.
     pub const PREPARE: u8 = 11;
     /// A session that existed when the module became active.
     pub const SESSION_EXISTS: u8 = 12;
@@ -25,7 +27,7 @@ pub mod tag {
     pub const SESSION_GONE: u8 = 13;
     /// Like [`CHECK_DATA`], while the preparation is not complete.
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
-    /// Asks the active module what it keeps up to date, for the preparation of the next one.
+    /// Asks the active module which indexes it maintains. The next module gets the answer when it prepares the data.
     pub const DESCRIBE: u8 = 15;
 }
 

@@ -43,11 +43,13 @@ pub fn access_list(state: &dyn StateView) -> Result<AccessList, Fault> {
 
 /// Returns the version of the [`access_list`], without decoding its keys.
 pub fn access_version(state: &dyn StateView) -> Result<u64, Fault> {
+    // The version is the first field of the list.
     let Some(list) = state.get(keys::ACCESS_LIST)? else { return Ok(0) };
     RecordReader::new(&list).u64().map_err(|error| records::undecodable(keys::ACCESS_LIST, &error))
 }
 
-/// Returns the newest levels that this node supports.
+/// Returns the newest levels that this node supports. A *level* is a version of the replicated behaviour, of `core` or
+/// of the engine that runs modules.
 pub fn supported_levels(modules: &dyn Modules) -> FeatureLevels {
     FeatureLevels { core: levels::NEWEST, engine: modules.level_max() }
 }
@@ -65,7 +67,7 @@ pub fn check_levels(levels: FeatureLevels, modules: &dyn Modules) -> Result<(), 
     )))
 }
 
-/// Returns the hash of the genesis configuration, once genesis is complete.
+/// Returns the hash of the genesis configuration, once genesis (the first entries of a cluster) is complete.
 pub fn genesis_mark(state: &dyn StateView) -> Result<Option<Value>, Fault> {
     state.get(keys::GENESIS)
 }
@@ -79,8 +81,8 @@ pub fn migration(state: &dyn StateView) -> Result<Option<Migration>, Fault> {
     read(state, keys::MIGRATION)
 }
 
-/// Returns the end of the range of the last consistency check. The next check begins there. Returns
-/// an empty key if it begins with the first key.
+/// Returns the key at which the next consistency check begins: the end of the range that the nodes compared last. An
+/// empty key means that the next check begins with the first key.
 pub fn consistency_check_end(state: &dyn StateView) -> Result<Vec<u8>, Fault> {
     let end = state.get(keys::CONSISTENCY_CHECK_END)?;
     Ok(end.map_or_else(Vec::new, |end| end.to_vec()))
@@ -122,6 +124,7 @@ pub fn load_module(
     activation::load(state, modules, hash, &limits(state)?.module)
 }
 
+/// Returns a session's profile, which is fixed at its creation, and its progress, which commands change.
 pub fn session(
     state: &dyn StateView,
     session: SessionId,
@@ -171,13 +174,14 @@ pub fn sessions(
     count: usize,
     bytes_max: usize,
 ) -> Result<SessionPage, Fault> {
-    let (mut found, mut total, mut next) = (Vec::new(), 0, None);
+    let (mut found, mut total_bytes, mut next) = (Vec::new(), 0, None);
     scan_profiles(state, after, |session, profile, bytes| {
-        if found.len() >= count || total >= bytes_max {
+        if found.len() >= count || total_bytes >= bytes_max {
+            // The page is full, and this session shows that there is another page.
             next = found.last().map(|(last, _)| *last);
             return Visit::Stop;
         }
-        total += bytes;
+        total_bytes += bytes;
         found.push((session, profile));
         Visit::More
     })?;
@@ -188,6 +192,7 @@ pub fn sessions(
     Ok(SessionPage { sessions, next })
 }
 
+/// Visits the sessions after `after`. `visit` also gets the encoded size of each profile, in bytes.
 fn scan_profiles(
     state: &dyn StateView,
     after: Option<SessionId>,
@@ -276,10 +281,12 @@ pub fn due_timers(
 
 /// Returns the time of the earliest timer.
 pub fn next_timer(state: &dyn StateView) -> Result<Option<u64>, Fault> {
+    // Ask for the first timer that is due at the end of time.
     Ok(due_timers(state, u64::MAX - 1, 1)?.first().map(|timer| timer.due_us))
 }
 
-/// Module and limits that answer queries over a view of the state.
+/// Everything that is needed to run queries over one view of the state: the module, its limits, and the header of its
+/// input.
 #[derive(Debug, Clone)]
 pub struct QueryTarget {
     /// The active module.

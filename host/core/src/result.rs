@@ -16,7 +16,8 @@ pub enum Response {
     ApplicationError { code: u32, payload: Vec<u8> },
     /// The module trapped or exceeded a limit. The data is unchanged.
     Trapped(Trap),
-    /// The client voided the request id before the command was executed.
+    /// The client voided the request id before the command was executed. Under an idempotency key, this stands for a
+    /// response that was too large to keep.
     Void,
 }
 
@@ -60,7 +61,8 @@ impl Response {
             }
     }
 
-    /// Passes over an encoded response. Returns its [`Response::bytes`].
+    /// Skips an encoded response without copying its payload. Returns its [`Response::bytes`]. The tags must match
+    /// those of `encode`.
     pub(crate) fn skip(input: &mut RecordReader<'_>) -> Result<u64, DecodeError> {
         let payload = match input.u8()? {
             0 => input.bytes()?,
@@ -98,18 +100,19 @@ pub enum Refusal {
     NoSession,
     /// The client has continued the session over a newer connection. The old one gets no answer.
     Fenced,
-    /// The request id was used with another payload.
+    /// The request id was used with a different payload.
     Conflict,
-    /// The response is not stored: the client has confirmed it, or the response was too large.
+    /// The command is a repeat, but its response is no longer stored: the client has acknowledged the response, or it
+    /// was too large to keep.
     Evicted,
     /// The request ids must be consecutive.
     OutOfOrder { expected: RequestId },
-    /// The budget of the entry or the cache of the session is full. Below core level 4, it may also be
-    /// the disks. The client can try again.
+    /// The entry has done all the work that one entry may do, or the session's cache of responses is full. The client
+    /// can try again. Below core level 4, this also stands for [`Shortage::Disk`].
     Overloaded,
     /// The command exceeds the limit.
     TooLarge { bytes_max: u64 },
-    /// Genesis is not complete.
+    /// Genesis is not complete: the first entries of the cluster have not all been applied.
     NotReady,
     /// The cluster has its maximum number of sessions.
     TooManySessions,
@@ -140,8 +143,8 @@ impl Refusal {
     }
 }
 
-/// Resource that is used up. It is no [`Refusal`], because `quorate-sim` exports that type, and programs
-/// match all its variants.
+/// Resource that is used up. This is not a variant of [`Refusal`], because `quorate-sim` exports that type, and a new
+/// variant would break programs that match on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Shortage {
@@ -159,7 +162,7 @@ pub enum OperationResult {
     NoRoom(Shortage),
     /// A numbered command was refused, because it may be a repeat whose response has expired. The state is unchanged.
     Forgotten,
-    /// A session was created, or found by its creation key.
+    /// A session was created, now or by an earlier attempt of the same client.
     Created {
         session: SessionId,
         generation: Generation,

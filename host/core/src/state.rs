@@ -105,8 +105,8 @@ pub trait StateView: fmt::Debug + Send + Sync {
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault>;
 
-    /// Returns the cache that speeds up the next entry. All views that share it must be of one log, and entries must be
-    /// applied to them in order. So a copy on which other entries are tried has none.
+    /// Returns the Bloom filters that speed up the lookup of idempotency keys. All views that share them must belong to
+    /// one log, and entries must be applied in order. So a copy of the state, as in a dry run, has none.
     fn key_filters(&self) -> Option<&KeyFilters> {
         None
     }

@@ -1,10 +1,10 @@
-//! Users: people whose token a node has checked (docs/internals/module-abi.md, "Users").
+//! Users: people whose login token a node has checked (docs/internals/module-abi.md, "Users").
 //!
 //! The state machine knows a user only as JSON, `{"id":"ann","claims":{}}`, which it passes to the module.
 
 /// Longest JSON of a user, in bytes.
 pub const JSON_BYTES_MAX: usize = 16 << 10;
-/// Stands in for the user in the query of a visitor.
+/// Stands in for the user in the query of a visitor: a person who has not signed in.
 pub const VISITOR: &str = "null";
 /// Code of the application error with which a module refuses a user.
 pub const FORBIDDEN: u32 = 0xffff_000c;

@@ -8,6 +8,7 @@ use quorate_core::{levels, query};
 
 use crate::support::*;
 
+/// Returns a client whose public key consists of `byte`, 32 times.
 fn key(name: &str, byte: u8) -> ClientKey {
     ClientKey {
         name: name.to_owned(),
@@ -38,6 +39,7 @@ fn change_applies_only_to_the_version_that_it_was_made_for() {
     assert_eq!((result, first.version, first.keys.len()), (OperationResult::Done, 1, 2));
     assert_eq!(apply(0, vec![key("c", 3)], vec![]), (superseded, first));
 
+    // The second key was never in the list, like a key of the file `clients`.
     let revoke = vec![revoked("a", 1), revoked("of-the-file", 7)];
     let keys = vec![key("b", 2), key("a", 3)];
     let second = AccessList { version: 2, cluster_key: [9; 32], keys, revoked: revoke.clone() };
@@ -51,13 +53,17 @@ fn encodings_never_change() {
     let change = AccessChange { replaces: 0, cluster_key: [9; 32], add, revoke };
     #[rustfmt::skip]
     let fields = [
+        // The cluster's key.
         &[9; 32][..],
+        // One added key: its name, public key, rights, and who added it.
         b"\0\0\0\x01", b"\0\0\0\x01a", &[1; 32], b"\x02", b"\0\0\0\x02op",
+        // One revoked key: its name and public key.
         b"\0\0\0\x01", b"\0\0\0\x01b", &[2; 32],
     ].concat();
     let list = AccessList::default().after(&change).unwrap();
     assert_eq!(list.to_bytes(), [&1_u64.to_be_bytes()[..], &fields].concat());
     let operation = Operation::ChangeAccess(change);
+    // The kind of the operation, and the version that it replaces.
     let bytes = [&[26][..], &[0; 8], &fields].concat();
     assert_eq!(operation.to_bytes(), bytes);
     assert!(bytes.len() <= operation.bytes_bound());

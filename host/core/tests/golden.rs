@@ -1,8 +1,11 @@
 //! Encodings of entries, records and keys. They never change, because newer releases must read
 //! them.
 //!
-//! Each line of a golden file has a name and the bytes in hexadecimal. Add lines, but never change
-//! one.
+//! Each line of a golden file has a name and the bytes in hexadecimal. Add lines, but never change one. The values
+//! below are arbitrary. They differ from field to field, so that swapped fields change the bytes.
+//!
+//! The names of the lines never change either. So some differ from those in the code: `checkpoint` is a consistency
+//! check, `hold-size` is `RefuseGrowth`, `before` is an undo value, and `waiting` means deferred.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -27,7 +30,8 @@ use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 
 use crate::support::*;
 
-fn sequence(first: u8) -> [u8; 32] {
+/// Returns 32 consecutive byte values, from `first` on.
+fn bytes_from(first: u8) -> [u8; 32] {
     std::array::from_fn(|n| first.wrapping_add(n as u8))
 }
 
@@ -80,10 +84,10 @@ fn manifest() -> Manifest {
 }
 
 fn membership_plan() -> MembershipPlan {
-    let invited = PlannedMember { join_key: sequence(0x90), join_until_us: 7, replaces: 2 };
+    let invited = PlannedMember { join_key: bytes_from(0x90), join_until_us: 7, replaces: 2 };
     MembershipPlan {
         version: 3,
-        cluster: *sequence(0x70).first_chunk().unwrap(),
+        cluster: *bytes_from(0x70).first_chunk().unwrap(),
         next_node: 5,
         members: BTreeMap::from([(2, PlannedMember::FOUNDER), (4, invited)]),
     }
@@ -96,12 +100,12 @@ pub(crate) fn entries() -> Vec<(&'static str, Entry)> {
     let request = RequestId(0x1112_1314_1516_1718);
     let lowest_pending = RequestId(0x2122_2324_2526_2728);
     let header = CommandHeader { session, generation, request, lowest_pending };
-    let hash = ModuleHash(sequence(0x40));
+    let hash = ModuleHash(bytes_from(0x40));
     let create = |numbering, capabilities| {
         Operation::CreateSession(NewSession {
             session,
-            creation_key: CreationKey(*sequence(0xc0).first_chunk().unwrap()),
-            secret_hash: sequence(0xe0),
+            creation_key: CreationKey(*bytes_from(0xc0).first_chunk().unwrap()),
+            secret_hash: bytes_from(0xe0),
             timeout_ms: 0x1234,
             numbering,
             capabilities,
@@ -122,16 +126,16 @@ pub(crate) fn entries() -> Vec<(&'static str, Entry)> {
         ("fire", Operation::FireTimer { name: b"timer".to_vec(), due_us: 0x99 }),
         ("chunk", Operation::ModuleChunk { hash, number: 1, total: 2, bytes: b"wasm".to_vec() }),
         ("activate-first", activate(None)),
-        ("activate", activate(Some(ModuleHash(sequence(0x60))))),
+        ("activate", activate(Some(ModuleHash(bytes_from(0x60))))),
         ("limits", Operation::SetLimits(limits())),
         ("levels", Operation::RaiseLevels(FeatureLevels { core: 1, engine: 2 })),
         ("checkpoint", Operation::ConsistencyCheck { start: b"from".to_vec(), end: b"to".to_vec() }),
-        ("genesis", Operation::GenesisMark { genesis: sequence(0x80) }),
+        ("genesis", Operation::GenesisMark { genesis: bytes_from(0x80) }),
         ("remove", Operation::RemoveModule { hash }),
         ("membership-plan", Operation::SetMembershipPlan(membership_plan())),
         ("migration-step", Operation::MigrationStep { number: 0x0102_0304 }),
         ("reinstall", Operation::Reinstall {
-            expected: ModuleHash(sequence(0x60)), hash, data_policy: DataPolicy::Delete,
+            expected: ModuleHash(bytes_from(0x60)), hash, data_policy: DataPolicy::Delete,
             argument: b"arg".to_vec(),
         }),
         ("keyed-command", Operation::KeyedCommand {
@@ -151,32 +155,32 @@ pub(crate) fn entries() -> Vec<(&'static str, Entry)> {
     ];
     let entry = |operations| Entry {
         time_us: 0x0005_f5e1_0000_0001,
-        seed: *sequence(0x10).first_chunk().unwrap(),
+        seed: *bytes_from(0x10).first_chunk().unwrap(),
         operations,
     };
-    let first: Vec<_> = operations.iter().take(8).map(|(_, operation)| operation.clone()).collect();
-    let mut entries = vec![("empty", entry(vec![])), ("batch", entry(first))];
+    let batch: Vec<_> = operations.iter().take(8).map(|(_, operation)| operation.clone()).collect();
+    let mut entries = vec![("empty", entry(vec![])), ("batch", entry(batch))];
     let single = |(name, operation)| (name, entry(vec![operation]));
     entries.extend(operations.into_iter().map(single));
     entries
 }
 
-/// A record of each kind. `decoding` has the same order.
+/// A record of each kind. The tests in `decoding.rs` rely on this order.
 pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
     let cached = |response| CachedResponse {
-        payload_hash: *sequence(0x30).first_chunk().unwrap(),
+        payload_hash: *bytes_from(0x30).first_chunk().unwrap(),
         index: 0x0a0b,
         response,
     };
     #[rustfmt::skip]
     let records = vec![
-        ("meta", StateMeta { time_us: 1, hash: sequence(0x20), sessions: 2, hook_failures: 3 }.to_bytes()),
+        ("meta", StateMeta { time_us: 1, hash: bytes_from(0x20), sessions: 2, hook_failures: 3 }.to_bytes()),
         ("limits", limits().to_bytes()),
         ("levels", FeatureLevels { core: 1, engine: 2 }.to_bytes()),
         ("profile", SessionProfile {
             created_us: 1, timeout_ms: 2,
-            creation_key: CreationKey(*sequence(0xc0).first_chunk().unwrap()),
-            secret_hash: sequence(0xe0), capabilities: capabilities(),
+            creation_key: CreationKey(*bytes_from(0xc0).first_chunk().unwrap()),
+            secret_hash: bytes_from(0xe0), capabilities: capabilities(),
         }.to_bytes()),
         ("progress", SessionProgress {
             numbering: RequestNumbering::Consecutive, generation: Generation(1),
@@ -191,12 +195,12 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
         ("timer", Timer { due_us: 2, first_due_us: 1, payload: b"tick".to_vec() }.to_bytes()),
         ("manifest", manifest().to_bytes()),
         ("active", ActiveModule {
-            hash: ModuleHash(sequence(0x40)), index: 9, manifest: manifest(),
+            hash: ModuleHash(bytes_from(0x40)), index: 9, manifest: manifest(),
         }.to_bytes()),
         ("module", ModuleRecord { total: 1, present: 2, bytes: 3 }.to_bytes()),
         ("activation", Activation {
-            hash: ModuleHash(sequence(0x40)), time_us: 7, kind: ActivationKind::Change,
-            replaced: Some(ModuleHash(sequence(0x60))), manifest: manifest(),
+            hash: ModuleHash(bytes_from(0x40)), time_us: 7, kind: ActivationKind::Change,
+            replaced: Some(ModuleHash(bytes_from(0x60))), manifest: manifest(),
         }.to_bytes()),
         ("response-error", cached(Response::ApplicationError {
             code: 0x0102_0304, payload: b"no".to_vec(),
@@ -205,7 +209,7 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
         ("response-void", cached(Response::Void).to_bytes()),
         ("migration", Migration {
             number: 0x0102, phase: MigrationPhase::Forward, direction: MigrationDirection::Up,
-            next: ActiveModule { hash: ModuleHash(sequence(0x40)), index: 9, manifest: manifest() },
+            next: ActiveModule { hash: ModuleHash(bytes_from(0x40)), index: 9, manifest: manifest() },
             from: 2, cursor: b"cursor".to_vec(),
         }.to_bytes()),
         ("before", UndoValue(Some((*b"old").into())).to_bytes()),
@@ -224,7 +228,7 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
 
 fn all_keys() -> Vec<(&'static str, Vec<u8>)> {
     let (session, request) = (session(), RequestId(0x0102));
-    let hash = ModuleHash(sequence(0x40));
+    let hash = ModuleHash(bytes_from(0x40));
     vec![
         ("meta", keys::META.to_vec()),
         ("limits", keys::LIMITS.to_vec()),
@@ -293,16 +297,20 @@ fn keys_have_their_golden_bytes() {
 #[test]
 fn history_has_its_golden_hash() {
     let (first, newest) = (Machine::at_first_level(), Machine::new());
+    // The file has the hashes of the first level, and then those of level 3. The newest level must still give the
+    // hashes of level 3.
     let names = ["created", "commands", "ended", "checkpoint"].map(str::to_owned);
     let newest_names = names.clone().map(|name| format!("{name}-at-level-3"));
-    let found = names.into_iter().zip(history(first));
-    let found = found.chain(newest_names.into_iter().zip(history(newest)));
-    let found: Vec<_> = found.collect();
-    let found: Vec<_> = found.iter().map(|(name, hash)| (name.as_str(), hash.to_vec())).collect();
+    let at_first = names.into_iter().zip(history(first));
+    let at_both = at_first.chain(newest_names.into_iter().zip(history(newest)));
+    let hashes: Vec<_> = at_both.collect();
+    let found: Vec<_> = hashes.iter().map(|(name, hash)| (name.as_str(), hash.to_vec())).collect();
     assert_golden(include_str!("golden/hashes.hex"), &found);
 }
 
 /// Applies a few entries. Returns the rolling hash after each.
+///
+/// The first number of each operation is the session. The second is a request id, or for `expire` a generation.
 fn history(mut machine: Machine) -> [[u8; 32]; 4] {
     [
         machine.apply(vec![create(1), create(2)]).hash,

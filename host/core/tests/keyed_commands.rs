@@ -1,4 +1,8 @@
 //! Commands with an idempotency key are executed exactly once, without a session.
+//!
+//! A `Machine` applies entries to a state in memory, and its module runs the `Action`s in each command. `Machine::new`
+//! takes the entries 1 to 4, so the first entry of a test has index 5. `success(5, b"!")` is the response `!` to a
+//! command that ran in entry 5. `machine.one` applies an entry with one operation, and returns its result.
 
 use std::sync::Arc;
 
@@ -17,6 +21,7 @@ use crate::support::*;
 const MINUTE_US: u64 = 60_000_000;
 const HOUR_US: u64 = 60 * MINUTE_US;
 
+/// Returns a header whose idempotency key consists of the byte `key`, and lives for an hour.
 pub(crate) fn header(key: u8) -> KeyedCommandHeader {
     KeyedCommandHeader {
         key: [key; 16],
@@ -33,14 +38,17 @@ pub(crate) fn keyed(header: KeyedCommandHeader, actions: &[Action]) -> Operation
     Operation::KeyedCommand { header, payload: script(actions) }
 }
 
+/// Returns a command with this idempotency key, whose response is `!`.
 fn hello(key: u8) -> Operation {
     keyed(header(key), &[Action::Say(b"!".to_vec())])
 }
 
+/// Applies an entry with one operation at a replicated time.
 fn one_at(machine: &mut Machine, time_us: u64, operation: Operation) -> OperationResult {
     machine.apply_at(time_us, vec![operation]).results.remove(0)
 }
 
+/// Advances the key clock, by which idempotency keys expire.
 pub(crate) fn pass(machine: &mut Machine, minutes: u32) {
     assert_eq!(machine.one(Operation::ExpireKeys { minutes }), OperationResult::Done);
 }
@@ -49,6 +57,7 @@ fn stored_keys(machine: &Machine) -> StoredKeys {
     StoredKeys::of(&*machine.state).unwrap()
 }
 
+/// Core level 3 has idempotency keys, but they expire by replicated time, without a key clock.
 fn at_level_3() -> Machine {
     let mut machine = Machine::at_first_level();
     machine.one(raise_level(3));
@@ -57,6 +66,7 @@ fn at_level_3() -> Machine {
 
 /// Returns the number of stored responses.
 pub(crate) fn kept(machine: &Machine) -> usize {
+    // 0x17 is the prefix of these records; see `keys.rs`.
     machine.state.0.range(vec![0x17]..vec![0x18]).count()
 }
 
@@ -90,7 +100,8 @@ fn failed_command_is_not_executed_again() {
     assert!(machine.modules.take_calls().is_empty());
 }
 
-/// The first step of the key clock may come right after the command, and a repeat has a minute to spare.
+/// A key is valid for one minute more than its lifetime, because the key clock may advance right after the command.
+/// `start` is the time of the key clock at the command, which must not matter.
 #[test]
 fn key_is_valid_for_its_lifetime_and_gone_after_twice_as_long() {
     for (lifetime, minutes) in [(KeyLifetime::Minutes, 5), (KeyLifetime::Hours, 60)] {
@@ -126,15 +137,16 @@ fn jumps_of_replicated_time_expire_no_key() {
 fn expired_responses_are_deleted_in_parts_without_commands() {
     let mut machine = Machine::new();
     assert_eq!(stored_keys(&machine), StoredKeys::None);
-    for high in 0..6_u128 {
-        let command = |low: u128| {
-            let key = (high * 256 + low).to_be_bytes();
+    for batch in 0..6_u128 {
+        let command = |number: u128| {
+            let key = (batch * 256 + number).to_be_bytes();
             keyed(KeyedCommandHeader { key, ..header(0) }, &[])
         };
         machine.apply((0..200).map(command).collect());
     }
     assert_eq!((kept(&machine), stored_keys(&machine)), (1200, StoredKeys::Valid));
     pass(&mut machine, 120);
+    // One `ExpireKeys` deletes at most 1024 responses.
     assert_eq!((kept(&machine), stored_keys(&machine)), (176, StoredKeys::Expired));
     machine.one(hello(1));
     assert_eq!(kept(&machine), 173, "a command deletes four, and adds one");
@@ -146,10 +158,13 @@ fn expired_responses_are_deleted_in_parts_without_commands() {
 
 #[test]
 fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
+    // Level 3 stores a response under its hour, and keeps it until the next hour has ended. So key 1 is valid until
+    // 101:00, and key 2 until 102:00.
     let mut machine = at_level_3();
     let older = one_at(&mut machine, 100 * HOUR_US - 1, hello(1));
     let newer = one_at(&mut machine, 100 * HOUR_US + 30 * MINUTE_US, hello(2));
     assert_eq!(stored_keys(&machine), StoredKeys::None, "the level has no `ExpireKeys`");
+    // The key clock starts at 100:30, and ignores the jump of the replicated time.
     machine.one(raise_level(levels::KEY_CLOCK));
     one_at(&mut machine, 200 * HOUR_US, hello(3));
     pass(&mut machine, 29);
@@ -164,6 +179,7 @@ fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
 fn new_key_is_refused_at_the_limit_of_its_lifetime() {
     let mut machine = Machine::new();
     let first = machine.one(hello(1));
+    // Forge a state whose ledger, which counts the bytes of the responses, is at the limit for keys of an hour.
     let mut full = (*machine.state).clone();
     let ledger = KeyLedger { bytes: STORED_BYTES_MAX, ..KeyLedger::default() };
     full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
@@ -212,15 +228,18 @@ fn long_error_keeps_its_code() {
         } => payload.len(),
         other => panic!("{other:?}"),
     });
+    // The repeat gets the stored error: 16 KiB, less the 40 bytes that count for each response.
     assert_eq!(lengths, [20 << 10, (16 << 10) - 40]);
 }
 
 #[test]
 fn level_3_keeps_its_rules() {
     let mut machine = at_level_3();
+    // A key expires by replicated time, at the end of the next hour.
     let first = one_at(&mut machine, 2 * HOUR_US - 1, hello(1));
     assert_eq!(one_at(&mut machine, 3 * HOUR_US - 1, hello(1)), first);
     assert_ne!(one_at(&mut machine, 3 * HOUR_US, hello(1)), first);
+    // A long error is not kept. Full disks refuse only a command that grows the data, and do so with `Overloaded`.
     let failing = || keyed(header(2), &[Action::SayZeros(20 << 10), Action::Fail(3)]);
     let grow = keyed(header(4), &[put(b"a", b"1")]);
     let results =
@@ -251,7 +270,8 @@ fn large_response_is_not_kept() {
     assert_eq!(machine.one(large), refused(Refusal::Evicted));
 }
 
-/// Then the payload must be encoded again. A repeat needs no encoding.
+/// A payload is encoded for one module, so the sender must encode it again after an activation. A repeat still gets
+/// its stored response.
 #[test]
 fn command_for_another_module_is_refused() {
     let mut machine = Machine::new();
@@ -299,6 +319,7 @@ fn command_of_a_user_runs_once_and_only_in_its_own_export() {
     machine.modules.take_calls();
     assert_eq!(machine.one(command()), machine.one(command()));
     let [call] = &machine.modules.take_calls()[..] else { panic!("not one call") };
+    // The tag 1 is `tag::COMMAND`. The body begins with the length of the user's JSON.
     assert_eq!((call.export, call.tag(), call.session()), (Export::UserCommand, 1, None));
     assert_eq!(call.body(), [b"\x02\0\0\0{}", &payload[..]].concat());
 }
@@ -306,6 +327,7 @@ fn command_of_a_user_runs_once_and_only_in_its_own_export() {
 #[test]
 fn command_of_a_user_has_a_fixed_encoding() {
     let command = Operation::UserCommand { header: header(1), user: "{}".into(), payload: vec![7] };
+    // The kind of the operation, the header, and the user and the payload with their lengths.
     let bytes = [&[24], &header(1).to_bytes()[..], b"\0\0\0\x02{}\0\0\0\x01\x07"].concat();
     assert_eq!((command.to_bytes(), command.level()), (bytes, levels::USERS));
     assert_ne!(user::idempotency_key([1; 16], "ann"), user::idempotency_key([1; 16], "bob"));

@@ -1,4 +1,8 @@
 //! Numbered commands are executed once and in order, and filters over idempotency keys change no result.
+//!
+//! A client without a session numbers its commands in a *sequence*. A `Machine` applies entries to a state in memory.
+//! The first entry of a test has index 5, and `success(6, b"")` is the empty response to a command that ran in entry 6.
+//! `pass` lets minutes go by on the clock that expires responses, and `kept` counts the stored records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +22,10 @@ use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 use crate::keyed_commands::{header, kept, keyed, pass};
 use crate::support::*;
 
-/// The position of a command that runs only `after` that number. Its client has the responses below `lowest_pending`.
+/// Returns the position of the command `number`, whose client has the responses below `lowest_pending`.
+///
+/// `after` is the command that must run first. So `at(3, Some(1), 1)` is command 3, which waits for command 1.
+/// `Some(0)` waits for nothing, but never runs after a later command. `None` runs in any order.
 fn at(number: u64, after: Option<u64>, lowest_pending: u64) -> SequencePosition {
     SequencePosition { sequence: [9; 16], number, lowest_pending, after, has_key: false }
 }
@@ -27,7 +34,7 @@ fn numbered(position: SequencePosition) -> Operation {
     keyed(KeyedCommandHeader { position: Some(position), ..header(1) }, &[])
 }
 
-/// The refusal of a command that is out of order.
+/// The refusal of a command that is out of order, which names the `number` that the cluster expects.
 fn expects(number: u64) -> OperationResult {
     refused(Refusal::OutOfOrder { expected: RequestId(number) })
 }
@@ -46,8 +53,10 @@ fn command_waits_for_the_one_before_it() {
 #[test]
 fn command_that_was_given_up_never_runs_after_a_later_one() {
     let mut machine = Machine::new();
+    // The client has given up command 2, so its command 3 follows command 1.
     machine.apply(vec![numbered(at(1, Some(0), 1)), numbered(at(3, Some(1), 1))]);
     assert_eq!(machine.one(numbered(at(2, Some(1), 1))), expects(4));
+    // Command 5 says that the client no longer waits for command 4.
     machine.one(numbered(at(5, None, 5)));
     assert_eq!(machine.one(numbered(at(4, None, 4))), expects(5));
 }
@@ -73,6 +82,7 @@ fn repeat_gets_its_response_or_is_refused_at_any_age() {
             pass(&mut machine, start);
             let first = machine.one(numbered(at(1, after, 1)));
             pass(&mut machine, pause);
+            // A response is kept for five minutes, and one more as a grace period.
             let expected = if pause <= 6 { first } else { OperationResult::Forgotten };
             assert_eq!(machine.one(numbered(at(1, after, 1))), expected);
             machine.one(numbered(at(2, after, 1)));
@@ -109,13 +119,15 @@ const TODAY_US: u64 = 1_800_000_000_000_000;
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 const WEEK_MINUTES: u32 = 7 * 24 * 60;
 
-/// Sends the first command of a sequence. Returns true if it runs.
+/// Sends the first command of the sequence `id`, at the replicated time `time_us`. Returns true if it runs. A large
+/// `number` is a *date*: the client's time in microseconds.
 fn begin_sequence(machine: &mut Machine, time_us: u64, id: u8, number: u64) -> bool {
     let position = SequencePosition { sequence: [id; 16], ..at(number, Some(0), number) };
     machine.apply_at(time_us, vec![numbered(position)]);
     !machine.modules.take_calls().is_empty()
 }
 
+/// Counts the records with the numbers that each sequence has used. They outlast the responses by days.
 fn sequence_records(machine: &Machine) -> usize {
     let (start, end) = quorate_core::keys::sequence_records();
     machine.state.0.range(start..end).count()
@@ -126,6 +138,8 @@ fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
     let mut machine = Machine::new();
     assert!(begin_sequence(&mut machine, TODAY_US, 9, TODAY_US));
     assert!(begin_sequence(&mut machine, TODAY_US, 8, 1));
+    // After a week, a new sequence deletes the idle records whose ids follow its own. The cluster remembers only the
+    // highest date in them, and refuses the dates up to it.
     pass(&mut machine, WEEK_MINUTES);
     let later = TODAY_US + 7 * DAY_US;
     assert!(begin_sequence(&mut machine, later, 7, later));
@@ -140,12 +154,13 @@ fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
 fn wrong_clocks_do_not_lock_other_clients_out() {
     let future = TODAY_US + 1000 * DAY_US;
     let later = TODAY_US + 7 * DAY_US;
-    // The wrong clock is that of the clients, or that of a client and of the cluster.
-    for (cluster_time, sweeping_date) in [(later, 2 * future), (2 * future, later)] {
+    // Sequence 9 uses a date in the future. Sequence 8 then examines its idle record, while either its own clock or
+    // that of the cluster is wrong too. The future date must not become the limit for sequence 7, whose clock is right.
+    for (cluster_time, client_date) in [(later, 2 * future), (2 * future, later)] {
         let mut machine = Machine::new();
         assert!(begin_sequence(&mut machine, TODAY_US, 9, future));
         pass(&mut machine, WEEK_MINUTES);
-        assert!(begin_sequence(&mut machine, cluster_time, 8, sweeping_date));
+        assert!(begin_sequence(&mut machine, cluster_time, 8, client_date));
         assert!(begin_sequence(&mut machine, cluster_time, 7, later));
     }
 }
@@ -188,6 +203,7 @@ fn used_idempotency_key_does_not_hold_up_the_next_command() {
 fn position_needs_its_level_and_has_a_fixed_encoding() {
     let command = numbered(at(3, Some(2), 1));
     let numbers = [3_u64, 1, 2].map(u64::to_be_bytes).concat();
+    // The marker of a position, the flag "ordered", the sequence's id, its numbers, and the command.
     let bytes = [&[25, 1][..], &[9; 16], &numbers, &keyed(header(1), &[]).to_bytes()].concat();
     assert_eq!((command.to_bytes(), command.level()), (bytes, levels::SEQUENCES));
     let mut machine = Machine::at_first_level();
@@ -195,7 +211,8 @@ fn position_needs_its_level_and_has_a_fixed_encoding() {
     assert_eq!(machine.one(command), refused(Refusal::Superseded));
 }
 
-/// A view with filters, as a node has it. Counts the reads.
+/// A view as a node has it: with Bloom filters that say which past minutes may have an idempotency key. Counts the
+/// reads.
 #[derive(Debug)]
 struct FilteredView {
     state: Arc<dyn StateView>,
@@ -224,7 +241,8 @@ impl StateView for FilteredView {
     }
 }
 
-/// Applies an entry with and without filters. Returns its results, and the reads with filters.
+/// Applies an entry with and without filters, and checks that both agree. Returns its results, and the number of reads
+/// with filters.
 fn apply_both(
     machine: &mut Machine,
     filters: &Arc<KeyFilters>,
@@ -263,6 +281,7 @@ fn new_key_is_not_searched_in_past_periods() {
     assert!(repeats.iter().all(|result| *result == success(5, b"")));
 }
 
+/// An operation of a random test: a command with an idempotency key, a numbered command, or minutes that pass.
 #[derive(Debug, Clone)]
 enum Step {
     Key(u32, KeyLifetime),
@@ -272,8 +291,9 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Step> {
     let lifetime = prop_oneof![Just(KeyLifetime::Minutes), Just(KeyLifetime::Hours)];
-    let position = (1..30_u64, 0..3_u64, 0..6_u64).prop_map(|(number, gap, behind)| {
-        at(number, Some(number.saturating_sub(gap + 1)), number.saturating_sub(behind))
+    // The client has skipped `skipped` numbers before this command, and still waits for `pending` earlier responses.
+    let position = (1..30_u64, 0..3_u64, 0..6_u64).prop_map(|(number, skipped, pending)| {
+        at(number, Some(number.saturating_sub(skipped + 1)), number.saturating_sub(pending))
     });
     prop_oneof![
         20 => (0..150_u32, lifetime).prop_map(|(key, lifetime)| Step::Key(key, lifetime)),
@@ -285,7 +305,8 @@ fn steps() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// The model remembers when each idempotency key and each number was executed.
+    /// Applies random entries. Before the entry `raised_at`, the cluster gets the level for sequences. Before the entry
+    /// `restarted_at`, the node loses its filters. A model remembers when each idempotency key and each number ran.
     #[test]
     fn commands_run_once_across_the_level_and_restarts(
         entries in prop::collection::vec(prop::collection::vec(steps(), 1..60), 1..25),
@@ -301,11 +322,11 @@ proptest! {
         // The log index at which each number was executed.
         let mut numbers = BTreeMap::<u64, u64>::new();
         let mut sequence_used_at = 0;
-        for (position, steps) in entries.into_iter().enumerate() {
-            if position == raised_at {
+        for (entry_number, steps) in entries.into_iter().enumerate() {
+            if entry_number == raised_at {
                 machine.one(raise_level(levels::SEQUENCES));
             }
-            if position == restarted_at {
+            if entry_number == restarted_at {
                 filters = Arc::default();
             }
             let operations = steps.iter().map(|step| match *step {
@@ -324,6 +345,7 @@ proptest! {
                     (Step::Key(key, lifetime), index) => {
                         let index = index.unwrap();
                         let (first, since) = keys.entry((key, lifetime as u8)).or_insert((index, minute));
+                        // A key may run again only after its lifetime and a minute of grace.
                         if index != *first {
                             let minutes = if lifetime == KeyLifetime::Hours { 60 } else { 5 };
                             prop_assert!(minute > *since + minutes + 1, "key {key} ran again");
@@ -332,11 +354,13 @@ proptest! {
                         }
                     }
                     (Step::Numbered(position), Some(index)) => {
+                        // The progress of an idle sequence expires after five minutes and a minute of grace.
                         if minute > sequence_used_at + 6 {
                             numbers.clear();
                         }
                         sequence_used_at = minute;
                         let last = numbers.keys().next_back().copied().unwrap_or(0);
+                        // A repeat has the index of its first run. A new command follows its `after` and all others.
                         if let Some(first) = numbers.insert(position.number, index) {
                             prop_assert_eq!(first, index);
                         } else {

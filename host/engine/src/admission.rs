@@ -1,8 +1,8 @@
-//! Checks whether a module is admitted.
+//! Admission: the checks that a WebAssembly module must pass before nodes compile or run it.
 //!
 //! The result depends only on the code of the module and on replicated limits. So it is the same on
-//! all nodes with the same engine level. docs/internals/module-abi.md has the rules. They also limit the cost
-//! of compiling a module, and ensure that it can always be instantiated.
+//! all nodes with the same engine level (the version of these rules). docs/internals/module-abi.md has the rules. They
+//! also limit the cost of compiling a module, and ensure that it can always be instantiated.
 
 mod features;
 mod inspection;
@@ -87,7 +87,7 @@ fn check_length(code: &[u8]) -> Result<(), ModuleRejection> {
     let mut parser = Parser::new(0);
     let mut rest = code;
     loop {
-        // Only now does the parser know that no further section follows.
+        // Signal the end of the file only when all bytes are consumed. Before that, missing bytes give `NeedMoreData`.
         let is_last = rest.is_empty();
         match parser.parse(rest, is_last) {
             Ok(Chunk::NeedMoreData(_)) => return Err(truncated(code)),

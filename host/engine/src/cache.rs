@@ -1,7 +1,7 @@
 //! Cache of compiled code, because compiling a module takes seconds.
 //!
-//! A seal in front of the code detects damage, and code that is stored under the wrong key. It does
-//! not stop an attacker: anyone who can write to the cache can run code in this process. So protect
+//! A *seal* in front of the code (a magic, the key and a checksum) detects damage, and code that is stored under the
+//! wrong key. It does not stop an attacker: anyone who can write to the cache can run code in this process. So protect
 //! the cache like the program itself.
 
 use std::fmt;
@@ -18,21 +18,24 @@ use crate::config;
 
 /// Largest code that a [`FileCache`] keeps, in bytes. Larger modules are compiled at each start.
 const CODE_BYTES_MAX: u64 = 512 << 20;
-/// Most files of a [`FileCache`]. Beyond this, the least recently used ones are removed.
+/// Maximum number of files in a [`FileCache`]. Beyond this, the least recently used ones are removed.
 const FILES_MAX: usize = 32;
-/// The same for the size of all files, in bytes.
+/// Maximum size of all files together, in bytes.
 const FILES_BYTES_MAX: u64 = 1 << 30;
 
 const MAGIC: &[u8; 8] = b"QRTCODE2";
-const SEAL_BYTES: usize = MAGIC.len() + 64 + 32;
+/// Size of a [`CodeKey`]: two hashes.
+const KEY_BYTES: usize = 64;
+const CHECKSUM_BYTES: usize = 32;
+const SEAL_BYTES: usize = MAGIC.len() + KEY_BYTES + CHECKSUM_BYTES;
 
-/// Identifies compatible engines: by level, wasmtime version, settings and processor.
+/// Equal for engines that can run each other's compiled code. It covers the wasmtime version, its settings, the CPU,
+/// and [`config::LEVEL`], which is the version of this crate's settings and fuel costs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineKey([u8; 32]);
 
 impl EngineKey {
-    /// The hash of wasmtime is not enough, because it does not cover NaN and stack settings. So
-    /// include the level, too.
+    /// wasmtime's own hash does not cover the settings for NaNs and the stack, so this adds the level, which does.
     pub(crate) fn new(engine: &wasmtime::Engine) -> Self {
         let mut hasher = KeyHasher(blake3::Hasher::new());
         config::LEVEL.hash(&mut hasher);
@@ -59,8 +62,10 @@ impl CodeKey {
         Self { engine, module }
     }
 
-    /// Returns the key for code that may be patched, or for code that is not. Both differ from this key, because
-    /// `quorate dev` of 0.1.2 has cached patched code under it.
+    /// Mixes `is_patched` into the key, so that a node never loads *patched* code. To save a compilation, local tools
+    /// write the data of a module into code that was compiled earlier (`code_reuse.rs`).
+    ///
+    /// The key of ordinary code changes too, because `quorate dev` of 0.1.2 cached patched code under the plain key.
     pub(crate) fn marked(self, is_patched: bool) -> Self {
         let module = *blake3::keyed_hash(&self.module.0, &[is_patched.into()]).as_bytes();
         Self { module: ModuleHash(module), ..self }
@@ -70,8 +75,8 @@ impl CodeKey {
         self.engine
     }
 
-    fn to_bytes(self) -> [u8; 64] {
-        let mut bytes = [0; 64];
+    fn to_bytes(self) -> [u8; KEY_BYTES] {
+        let mut bytes = [0; KEY_BYTES];
         bytes[..32].copy_from_slice(&self.engine.0);
         bytes[32..].copy_from_slice(&self.module.0);
         bytes
@@ -84,6 +89,7 @@ impl fmt::Display for CodeKey {
     }
 }
 
+/// Feeds values that implement [`Hash`] into BLAKE3.
 struct KeyHasher(blake3::Hasher);
 
 impl Hasher for KeyHasher {
@@ -100,7 +106,7 @@ impl Hasher for KeyHasher {
 
 /// Stores compiled code. The engine logs errors, and compiles the module again.
 pub trait CodeCache: fmt::Debug + Send + Sync {
-    /// Returns the stored bytes. They may be damaged, since the engine checks them.
+    /// Returns the stored bytes. It does no harm if they are damaged, because the engine checks them.
     ///
     /// # Errors
     /// Any I/O error.
@@ -126,42 +132,52 @@ pub trait CodeCache: fmt::Debug + Send + Sync {
 /// Stores each compiled module in a file.
 #[derive(Debug)]
 pub struct FileCache {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Number of the next temporary file.
     next_file: AtomicU64,
 }
 
+/// A file of a [`FileCache`]. The least recently used one sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CodeFile {
+    used_at: SystemTime,
+    bytes: u64,
+    path: PathBuf,
+}
+
 impl FileCache {
-    /// Opens the cache in `folder`. Creates the folder if it does not exist. Nothing else may use
-    /// it.
+    /// Opens the cache in `directory`, and creates it if it does not exist. Nothing else may use the directory.
     ///
     /// # Errors
-    /// Fails if the folder cannot be created or read.
-    pub fn open(folder: impl Into<PathBuf>) -> io::Result<Self> {
-        let folder = folder.into();
-        fs::create_dir_all(&folder)?;
-        for entry in fs::read_dir(&folder)? {
+    /// Fails if the directory cannot be created or read.
+    pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
+        let directory = directory.into();
+        fs::create_dir_all(&directory)?;
+        for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             // A process stopped while it was writing this file.
             if has_extension(&path, "new") {
                 remove(&path)?;
             }
         }
-        Ok(Self { folder, next_file: AtomicU64::new(0) })
+        Ok(Self { directory, next_file: AtomicU64::new(0) })
     }
 
     fn path(&self, key: CodeKey) -> PathBuf {
-        self.folder.join(format!("{key}.code"))
+        self.directory.join(format!("{key}.code"))
     }
 
-    /// Returns the last use, size and path of all files, the least recently used first.
-    fn files(&self) -> io::Result<Vec<(SystemTime, u64, PathBuf)>> {
+    /// Returns all files, the least recently used first.
+    fn files(&self) -> io::Result<Vec<CodeFile>> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if has_extension(&path, "code") {
                 match fs::metadata(&path) {
-                    Ok(data) => files.push((data.modified()?, data.len(), path)),
+                    Ok(metadata) => {
+                        let used_at = metadata.modified()?;
+                        files.push(CodeFile { used_at, bytes: metadata.len(), path });
+                    }
                     // Another thread has just removed the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
@@ -172,17 +188,20 @@ impl FileCache {
         Ok(files)
     }
 
+    /// Removes the least recently used files until the limits hold. The newest file stays, however large it is.
     fn remove_oldest(&self, bytes_max: u64) -> io::Result<()> {
         let files = self.files()?;
         let mut count = files.len();
-        let mut bytes: u64 = files.iter().map(|(_, bytes, _)| bytes).sum();
-        for (_, length, path) in files {
-            if count <= FILES_MAX && (bytes <= bytes_max || count == 1) {
+        let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        for file in files {
+            let is_within_limits = count <= FILES_MAX && bytes <= bytes_max;
+            let is_newest = count == 1;
+            if is_within_limits || is_newest {
                 break;
             }
-            remove(&path)?;
+            remove(&file.path)?;
             count -= 1;
-            bytes -= length;
+            bytes -= file.bytes;
         }
         Ok(())
     }
@@ -195,7 +214,7 @@ impl CodeCache for FileCache {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        // Record the use. If that fails, the file is just removed earlier.
+        // The modification time stands for the last use. If setting it fails, the file is just removed earlier.
         let _ = file.set_modified(SystemTime::now());
         let mut bytes = Vec::new();
         file.take(CODE_BYTES_MAX).read_to_end(&mut bytes)?;
@@ -211,12 +230,12 @@ impl CodeCache for FileCache {
             ));
         }
         let path = self.path(key);
-        // A damaged file system can have a folder here, which `rename` does not replace.
+        // A damaged file system can have a directory here, which `rename` does not replace.
         if path.is_dir() {
             remove(&path)?;
         }
         let number = self.next_file.fetch_add(1, Ordering::Relaxed);
-        let temporary = self.folder.join(format!("{}-{number}.new", std::process::id()));
+        let temporary = self.directory.join(format!("{}-{number}.new", std::process::id()));
         let written = write_new(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
         if let Err(error) = written {
             // Do not leave half a file, since the disk may be full.
@@ -227,8 +246,9 @@ impl CodeCache for FileCache {
     }
 
     fn retain(&self, engine: EngineKey) -> io::Result<()> {
+        // The name of a file begins with the key of its engine.
         let ours = engine.to_string();
-        for (_, _, path) in self.files()? {
+        for CodeFile { path, .. } in self.files()? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if !name.starts_with(&ours) {
                 remove(&path)?;
@@ -242,6 +262,7 @@ fn has_extension(path: &Path, wanted: &str) -> bool {
     path.extension().is_some_and(|extension| extension == wanted)
 }
 
+/// Removes a file or a directory, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     if let Err(error) = &removed
@@ -273,13 +294,12 @@ pub(crate) fn seal(key: CodeKey, code: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Returns the code behind the seal. Returns `None` if a bit is wrong, or if the code belongs to
-/// another key.
+/// Returns the code after the seal. Returns `None` if it is damaged, or belongs to a different key.
 pub(crate) fn unseal(key: CodeKey, sealed: &[u8]) -> Option<&[u8]> {
     let rest = sealed.strip_prefix(MAGIC.as_slice())?;
     let rest = rest.strip_prefix(key.to_bytes().as_slice())?;
-    let (found, code) = rest.split_first_chunk::<32>()?;
-    (*found == *checksum(key, code).as_bytes()).then_some(code)
+    let (found, code) = rest.split_first_chunk::<CHECKSUM_BYTES>()?;
+    if *found == *checksum(key, code).as_bytes() { Some(code) } else { None }
 }
 
 fn checksum(key: CodeKey, code: &[u8]) -> blake3::Hash {
@@ -311,8 +331,8 @@ mod tests {
 
     #[test]
     fn least_recently_used_files_are_removed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let cache = FileCache::open(folder.path()).expect("a cache");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        let cache = FileCache::open(directory.path()).expect("a cache");
         let start = SystemTime::UNIX_EPOCH;
         for number in 1..=3 {
             cache.put(key(number), &[number; 100]).expect("a write");
@@ -332,8 +352,8 @@ mod tests {
 
     #[test]
     fn code_of_other_engines_is_removed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let cache = FileCache::open(folder.path()).expect("a cache");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        let cache = FileCache::open(directory.path()).expect("a cache");
         let other = CodeKey { engine: EngineKey([2; 32]), ..key(1) };
         cache.put(key(1), b"code").expect("a write");
         cache.put(other, b"code").expect("a write");
@@ -344,21 +364,21 @@ mod tests {
 
     #[test]
     fn folders_with_the_name_of_a_file_are_removed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        fs::create_dir(folder.path().join("1-0.new")).expect("a folder");
-        let cache = FileCache::open(folder.path()).expect("a cache");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        fs::create_dir(directory.path().join("1-0.new")).expect("a folder");
+        let cache = FileCache::open(directory.path()).expect("a cache");
         let path = cache.path(key(1));
         fs::create_dir_all(path.join("within")).expect("a folder");
         assert!(cache.get(key(1)).is_err());
         cache.put(key(1), b"code").expect("a write");
         assert_eq!(cache.get(key(1)).expect("a read"), Some(b"code".to_vec()));
-        assert_eq!(fs::read_dir(folder.path()).expect("a list").count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).expect("a list").count(), 1);
     }
 
     #[test]
     fn folder_that_is_a_file_is_an_error() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("code");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        let path = directory.path().join("code");
         let cache = FileCache::open(&path).expect("a cache");
         fs::remove_dir(&path).expect("it is empty");
         fs::write(&path, b"a file").expect("a write");
@@ -368,13 +388,13 @@ mod tests {
 
     #[test]
     fn number_of_files_is_limited() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let cache = FileCache::open(folder.path()).expect("a cache");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        let cache = FileCache::open(directory.path()).expect("a cache");
         let count = FILES_MAX as u8 + 3;
         for number in 0..count {
             cache.put(key(number), &[number]).expect("a write");
         }
-        let left = fs::read_dir(folder.path()).expect("a list").count();
+        let left = fs::read_dir(directory.path()).expect("a list").count();
         assert_eq!(left, FILES_MAX);
         let newest = cache.get(key(count - 1)).expect("a read");
         assert_eq!(newest, Some(vec![count - 1]));

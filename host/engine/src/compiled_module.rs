@@ -33,6 +33,7 @@ pub(crate) struct CompiledModule {
     /// Code with linked imports.
     pre: InstancePre<Guest>,
     pub(crate) memory: ModuleExport,
+    /// `quorate_alloc`, which reserves memory in the module for the input of a call.
     pub(crate) alloc: ModuleExport,
     pub(crate) initialize: Option<ModuleExport>,
     /// In the order of [`EXPORTS`]. `None` if the module does not have the export.
@@ -42,7 +43,7 @@ pub(crate) struct CompiledModule {
 }
 
 impl CompiledModule {
-    /// Returns `None` if a required export is missing. Admission refuses such modules.
+    /// Returns `None` if a required export is missing. The checks in `admission.rs` refuse such modules earlier.
     pub(crate) fn new(
         module: &Module,
         linker: &Linker<Guest>,

@@ -1,6 +1,6 @@
 //! Compiles modules, in a separate process with limits on memory and time.
 //!
-//! Admission limits the size of a module, but the compiler can need gigabytes for a few kilobytes
+//! The admission rules limit the size of a module, but the compiler can need gigabytes for a few kilobytes
 //! of code. If it takes too much, it is killed, and the node keeps running. That is a [`Fault`] of
 //! this node, because other nodes may be able to compile the module.
 
@@ -22,19 +22,20 @@ use crate::{config, recursion};
 ///
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module.
-pub fn compile(code: &[u8]) -> Result<Vec<u8>, Fault> {
-    // The number of instances does not change the code.
+pub fn compile(module: &[u8]) -> Result<Vec<u8>, Fault> {
+    // The limit of instances does not change the compiled code, so 1 will do.
     let engine = wasmtime::Engine::new(&config::wasmtime_config(1));
-    let compiled = engine.and_then(|engine| compile_with(&engine, code));
+    let compiled = engine.and_then(|engine| compile_with(&engine, module));
     compiled.map_err(|error| Fault::new(format!("{error:#}")))
 }
 
-pub(crate) fn compile_with(engine: &wasmtime::Engine, code: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    let limited = recursion::limit(code).map_err(wasmtime::Error::new)?;
+/// Adds checks for the depth of recursion to a module, and compiles it.
+pub(crate) fn compile_with(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let limited = recursion::limit(module).map_err(wasmtime::Error::new)?;
     engine.precompile_module(&limited)
 }
 
-/// Most memory of the process, in bytes.
+/// Maximum memory of the process, in bytes.
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// Time between two checks of the limits. Without `/proc`, each check starts a process.
@@ -49,12 +50,15 @@ pub struct CompilerProcess {
     arguments: Vec<OsString>,
     memory_bytes_max: u64,
     time_max: Duration,
-    /// The program may call [`compile_reusing`](crate::compile_reusing).
+    /// The program may call [`compile_reusing`](crate::compile_reusing), which patches a module's data into code that
+    /// was compiled earlier.
     pub(crate) patches_code: bool,
-    /// The newest result of all clones, if they share it. It is locked during a compilation.
-    shared: Option<Arc<Mutex<Option<Compiled>>>>,
+    /// The last compilation of any clone. `None` without [`CompilerProcess::shared`]. It is locked while a clone
+    /// compiles, so that the others wait for the result.
+    last_compiled: Option<Arc<Mutex<Option<Compiled>>>>,
 }
 
+/// A WebAssembly `module`, and the machine `code` that it was compiled to.
 #[derive(Debug)]
 struct Compiled {
     module: Vec<u8>,
@@ -62,10 +66,12 @@ struct Compiled {
 }
 
 impl Compiled {
-    /// Returns true if `module` is the same, perhaps with one more custom section, such as its schema.
-    fn is_of(&self, module: &[u8]) -> bool {
+    /// Returns true if this is also the code of `module`: the modules are equal, or `module` only adds one custom
+    /// section at its end, such as its schema.
+    fn is_code_of(&self, module: &[u8]) -> bool {
         match module.strip_prefix(&self.module[..]) {
             Some([]) => true,
+            // A custom section has the id 0, and then its size.
             Some([0, section @ ..]) => {
                 let mut reader = BinaryReader::new(section, 0);
                 reader.read_var_u32().is_ok_and(|size| size as usize == reader.bytes_remaining())
@@ -73,6 +79,12 @@ impl Compiled {
             _ => false,
         }
     }
+}
+
+/// The way in which a compiler process has ended.
+enum Ending {
+    Exited(ExitStatus),
+    Killed { reason: String },
 }
 
 impl CompilerProcess {
@@ -84,7 +96,7 @@ impl CompilerProcess {
             memory_bytes_max: MEMORY_BYTES_MAX,
             time_max: TIME_MAX,
             patches_code: false,
-            shared: None,
+            last_compiled: None,
         }
     }
 
@@ -92,10 +104,10 @@ impl CompilerProcess {
     /// only once.
     #[must_use]
     pub fn shared(self) -> Self {
-        Self { shared: Some(Arc::default()), ..self }
+        Self { last_compiled: Some(Arc::default()), ..self }
     }
 
-    /// Declares that the program may call [`compile_reusing`](crate::compile_reusing). Engines with another
+    /// Declares that the program may call [`compile_reusing`](crate::compile_reusing). Engines with an ordinary
     /// compiler never load its code from their cache.
     #[must_use]
     pub fn patching(self) -> Self {
@@ -109,26 +121,27 @@ impl CompilerProcess {
         self
     }
 
-    /// Blocks until the process has compiled `code`, or until `is_needed` returns false.
+    /// Blocks until the process has compiled `module`, or until `is_needed` returns false.
     ///
     /// # Errors
     /// A [`Fault`] if the process fails, exceeds a limit, or is no longer needed.
     pub(crate) fn compile(
         &self,
-        code: &[u8],
+        module: &[u8],
         is_needed: impl Fn() -> bool,
     ) -> Result<Vec<u8>, Fault> {
-        let Some(shared) = &self.shared else { return self.run(code, is_needed) };
-        let mut newest = shared.lock();
-        if let Some(compiled) = newest.as_ref().filter(|compiled| compiled.is_of(code)) {
+        let Some(last_compiled) = &self.last_compiled else { return self.run(module, is_needed) };
+        let mut last = last_compiled.lock();
+        if let Some(compiled) = last.as_ref().filter(|compiled| compiled.is_code_of(module)) {
             return Ok(compiled.code.clone());
         }
-        let compiled = self.run(code, is_needed)?;
-        *newest = Some(Compiled { module: code.to_vec(), code: compiled.clone() });
-        Ok(compiled)
+        let code = self.run(module, is_needed)?;
+        *last = Some(Compiled { module: module.to_vec(), code: code.clone() });
+        Ok(code)
     }
 
-    fn run(&self, code: &[u8], is_needed: impl Fn() -> bool) -> Result<Vec<u8>, Fault> {
+    /// Starts the process, writes `module` to it, and returns its output.
+    fn run(&self, module: &[u8], is_needed: impl Fn() -> bool) -> Result<Vec<u8>, Fault> {
         let failed = |error: io::Error| {
             let program = self.program.display();
             Fault::new(format!("run the compiler {program}: {error}"))
@@ -144,33 +157,31 @@ impl CompilerProcess {
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         thread::scope(|scope| {
             // These threads end if the process is killed, because that closes the pipes.
-            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(code)));
+            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(module)));
             let compiled = scope.spawn(move || read_all(stdout));
             let errors = scope.spawn(move || read_all(stderr));
-            let status = self.wait(&mut child, is_needed).map_err(failed)?;
+            let ending = self.wait(&mut child, is_needed).map_err(failed)?;
             let compiled = compiled.join().unwrap_or_default();
             let errors = errors.join().unwrap_or_default();
-            match status {
-                Ok(status) if status.success() => Ok(compiled),
-                Ok(status) => {
+            match ending {
+                Ending::Exited(status) if status.success() => Ok(compiled),
+                Ending::Exited(status) => {
                     let errors = String::from_utf8_lossy(&errors);
                     Err(Fault::new(format!("the compiler failed ({status}): {}", errors.trim())))
                 }
-                Err(reason) => Err(Fault::new(format!("the compiler was killed: {reason}"))),
+                Ending::Killed { reason } => {
+                    Err(Fault::new(format!("the compiler was killed: {reason}")))
+                }
             }
         })
     }
 
-    /// Waits until the process ends. If it has to be killed, returns the reason.
-    fn wait(
-        &self,
-        child: &mut Child,
-        is_needed: impl Fn() -> bool,
-    ) -> io::Result<Result<ExitStatus, String>> {
+    /// Waits until the process ends. Kills it if it exceeds a limit, or is no longer needed.
+    fn wait(&self, child: &mut Child, is_needed: impl Fn() -> bool) -> io::Result<Ending> {
         let start = Instant::now();
         loop {
             if let Some(status) = child.try_wait()? {
-                return Ok(Ok(status));
+                return Ok(Ending::Exited(status));
             }
             let reason = if start.elapsed() > self.time_max {
                 format!("it took longer than {:?}", self.time_max)
@@ -184,7 +195,7 @@ impl CompilerProcess {
             };
             child.kill()?;
             child.wait()?;
-            return Ok(Err(reason));
+            return Ok(Ending::Killed { reason });
         }
     }
 }
@@ -192,7 +203,7 @@ impl CompilerProcess {
 fn read_all(pipe: Option<impl io::Read>) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {
-        // If something is missing, the exit status is an error, or wasmtime refuses the code.
+        // Incomplete output is noticed later: either the process fails, or wasmtime refuses the code.
         let _ = pipe.read_to_end(&mut bytes);
     }
     bytes
@@ -236,6 +247,7 @@ mod tests {
         let first = compile(b"module");
         assert_eq!(compile(b"module"), first);
         assert_eq!(compile(b"module\0\x02\x01s"), first, "a custom section changes no code");
+        // The same custom section, and then a data section.
         assert_ne!(compile(b"module\0\x02\x01s\x0b\x01\0"), first);
         assert_ne!(compile(b"another"), first);
     }

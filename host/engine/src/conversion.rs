@@ -15,7 +15,8 @@ use crate::instance::WasmInstance;
 /// Limits of [`Engine::convert_briefly`]. They allow about 0.1 ms of work.
 const BRIEF_FUEL: u64 = 300_000;
 const BRIEF_BYTES_MAX: usize = 4 << 10;
-/// Running out of fuel costs an instance. So this many conversions after it do not try to be brief.
+/// An instance that runs out of fuel must be discarded. So after that happens, this many conversions skip the brief
+/// attempt.
 const BRIEF_BACKOFF: u32 = 256;
 const IDLE_INSTANCES_MAX: usize = 8;
 
@@ -44,27 +45,34 @@ impl Conversion {
     }
 }
 
-/// The module of an instance, and its limit of memory.
+/// The module of an instance, and its memory limit.
 type InstanceKey = (ModuleHash, u64);
 
 /// Instances that wait for the next conversion.
 #[derive(Debug, Default)]
 pub(crate) struct IdleInstances {
     instances: Mutex<Vec<(InstanceKey, Box<WasmInstance>)>>,
-    /// The rest of [`BRIEF_BACKOFF`].
+    /// Number of conversions that must still skip the brief attempt; see [`BRIEF_BACKOFF`].
     backoff: AtomicU32,
 }
 
 impl IdleInstances {
+    /// Counts one conversion against the backoff. Returns false if the backoff is already over.
+    fn count_down_backoff(&self) -> bool {
+        self.backoff.fetch_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok()
+    }
+
+    /// Takes the instance with this key that was used last.
     fn take(&self, key: InstanceKey) -> Option<Box<WasmInstance>> {
         let mut idle = self.instances.lock();
         let position = idle.iter().rposition(|(of, _)| *of == key)?;
         Some(idle.remove(position).1)
     }
 
-    /// Drops the instance that has been idle longest, if there are too many.
+    /// Keeps an instance for later. If there are too many, drops the one that has been idle longest.
     fn put(&self, key: InstanceKey, instance: Box<WasmInstance>) {
         let mut idle = self.instances.lock();
+        // `_oldest` is dropped only after the lock is released.
         let _oldest = (idle.len() == IDLE_INSTANCES_MAX).then(|| idle.remove(0));
         idle.push((key, instance));
         drop(idle);
@@ -73,7 +81,7 @@ impl IdleInstances {
 
 impl Engine {
     /// Converts with a loaded module, as [`Engine::payload_from_json`] does, but shares the instance with other
-    /// conversions. Blocks.
+    /// conversions. Blocks for at most `ticks` of [`Engine::advance_epoch`].
     ///
     /// # Errors
     /// The same as [`Engine::query_runner`].
@@ -81,32 +89,30 @@ impl Engine {
         let Conversion { module, limits, export, input } = conversion;
         let mut runner = self.query_runner(*module, limits)?;
         runner.instance = self.idle_instances.take(conversion.instance_key()).map(|idle| *idle);
-        let ran = runner.call_export(*export, input, &mut CallContext::default(), ticks)?;
+        let result = runner.call_export(*export, input, &mut CallContext::default(), ticks)?;
         if let Some(instance) = runner.instance {
             self.idle_instances.put(conversion.instance_key(), Box::new(instance));
         }
-        Ok(ran)
+        Ok(result)
     }
 
-    /// Converts in an idle instance, and so briefly that an async task may call this. Returns `None` if that is
-    /// not possible, or if the module traps. [`Engine::convert`] must decide then.
+    /// Converts in an idle instance, with so little fuel that an async task may call this. Returns `None` if that is
+    /// not possible, or if the module traps. The caller must then use [`Engine::convert`].
     pub fn convert_briefly(&self, conversion: &Conversion, ticks: u64) -> Option<ModuleReturn> {
         let Conversion { export, input, .. } = conversion;
-        let backoff = &self.idle_instances.backoff;
-        let is_backing_off =
-            backoff.fetch_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok();
+        let is_backing_off = self.idle_instances.count_down_backoff();
         if is_backing_off || input.len() > BRIEF_BYTES_MAX {
             return None;
         }
         let mut instance = self.idle_instances.take(conversion.instance_key())?;
         instance.set_deadline(ticks);
-        let ran = instance.call(*export, input, BRIEF_FUEL, &mut CallContext::default()).ok()?;
-        if !ran.discard_instance {
+        let result = instance.call(*export, input, BRIEF_FUEL, &mut CallContext::default()).ok()?;
+        if !result.discard_instance {
             self.idle_instances.put(conversion.instance_key(), instance);
         }
-        if ran.outcome == Err(Trap::OutOfFuel) {
-            backoff.store(BRIEF_BACKOFF, Relaxed);
+        if result.outcome == Err(Trap::OutOfFuel) {
+            self.idle_instances.backoff.store(BRIEF_BACKOFF, Relaxed);
         }
-        ran.outcome.ok()
+        result.outcome.ok()
     }
 }

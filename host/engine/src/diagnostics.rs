@@ -9,7 +9,7 @@ use quorate_core::module_input::{self, tag};
 
 /// Longest text from a module, in bytes. The rest is cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
-/// Most log lines of one instance. Further lines are counted and dropped.
+/// Maximum number of log lines of one instance. Further lines are counted and dropped.
 pub const LOG_LINES_MAX: u32 = 100;
 
 /// Severity of a log line.
@@ -48,7 +48,7 @@ pub enum Diagnostic {
     },
     /// The module panicked, and called the import `abort`.
     Panicked { message: String, file: String, line: u32 },
-    /// A timer or another hook failed. No client learns of that.
+    /// A hook failed: a call for an event, such as a timer or the end of a session. No client learns of that.
     HookFailed { text: String },
     /// A call ended with a trap.
     Trapped {
@@ -62,7 +62,8 @@ pub enum Diagnostic {
 }
 
 impl Diagnostic {
-    /// Describes a call of `quorate_apply`, if it is a hook that has failed.
+    /// Returns [`Diagnostic::HookFailed`] for a failed call of `quorate_apply` whose `input` is one of the hooks below.
+    /// Returns `None` for other inputs, such as commands, because a client learns of their failure.
     pub(crate) fn of_hook(input: &[u8], outcome: &Result<ModuleReturn, Trap>) -> Option<Self> {
         if matches!(outcome, Ok(ModuleReturn::Success(_))) {
             return None;
@@ -87,8 +88,10 @@ impl Diagnostic {
     }
 }
 
-/// Returns the first part of the key in the input of a timer. Both libraries put the name of the timers there, and
-/// then a zero byte. The rest is data of the module.
+/// Returns the name of a timer, such as `expiries` for the key `expiries\0ann`. The SDKs begin the key of a timer with
+/// its name and a zero byte.
+///
+/// `body` is the due time (`u64`), the length of the key (`u32`), and then the key.
 fn timer_name(body: &[u8]) -> Option<&[u8]> {
     let after_time = body.get(size_of::<u64>()..)?;
     let (length, rest) = after_time.split_first_chunk()?;
@@ -185,10 +188,11 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
     text
 }
 
-/// Returns a function of a module as its author wrote it, such as `bank::transfer`.
+/// Returns the name of a module's function as its author wrote it, such as `bank::transfer`.
 pub(crate) fn function_name(index: u32, symbol: Option<&str>) -> String {
     let Some(symbol) = symbol else { return format!("function {index}") };
-    // A short symbol can stand for a huge name. A full buffer ends the writing.
+    // A short symbol can demangle to a huge name. The write stops when the buffer is full. With the one extra byte,
+    // `printable` sees that the name is too long, and marks it as cut.
     let mut buffer = [0; TEXT_BYTES_MAX + 1];
     let mut free = &mut buffer[..];
     let _ = write!(free, "{:#}", rustc_demangle::demangle(symbol));

@@ -28,10 +28,10 @@ use crate::{admission, imports};
 /// Limits of one node. They do not change the results of modules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// Most modules whose code is in memory, at least 1. Each takes some tens of MiB. Beyond this,
+    /// Maximum number of modules whose code is in memory, at least 1. Each takes some tens of MiB. Beyond this,
     /// the least recently used one is dropped.
     pub modules_max: usize,
-    /// Most [`QueryRunner`]s at the same time, 1 to 1000. Each can use a full module memory.
+    /// Maximum number of [`QueryRunner`]s at the same time, 1 to 1000. Each can use a full module memory.
     pub queries_max: u32,
 }
 
@@ -60,15 +60,17 @@ pub enum QueryError {
 pub struct Engine {
     engine: wasmtime::Engine,
     linker: Linker<Guest>,
-    /// Key of `engine` in the cache.
+    /// Identifies the compiled code that `engine` can run.
     key: EngineKey,
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
+    /// Instances that are kept for conversions between JSON and payloads.
     pub(crate) idle_instances: IdleInstances,
     /// Held while compiling. Only one module at a time, to limit memory.
     compiling: Mutex<()>,
-    /// The same for [`Modules::load_ahead`], so that [`Modules::load`] never waits for it.
+    /// Replaces `compiling` in [`Modules::load_ahead`], which loads a module before it is needed. With a lock of its
+    /// own, it never holds up [`Modules::load`].
     compiling_ahead: Mutex<()>,
     cache: Option<Box<dyn CodeCache>>,
     /// `None` to compile modules in this process.
@@ -87,7 +89,7 @@ impl fmt::Debug for Engine {
     }
 }
 
-/// `(module (func))`
+/// The binary form of `(module (func))`.
 const EMPTY_FUNCTION: &[u8] =
     b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x0a\x04\x01\x02\0\x0b";
 
@@ -96,7 +98,7 @@ impl Engine {
     /// with `tracing`.
     ///
     /// # Errors
-    /// A [`Fault`] if this server cannot run modules. Possible reasons are the processor, too
+    /// A [`Fault`] if this server cannot run modules. Possible reasons are an unsupported CPU, too
     /// little address space, or a ban on executable memory.
     ///
     /// # Panics
@@ -159,7 +161,7 @@ impl Engine {
     /// [`ModuleRejection`] names the first rule that the module breaks.
     pub fn check(&self, code: &[u8], limits: &ModuleLimits) -> Result<Manifest, ModuleRejection> {
         let manifest = admission::check(code, limits)?;
-        // Validate again with the parser of wasmtime, which may be another version.
+        // Validate again with the parser of wasmtime, which may be a different version.
         Module::validate(&self.engine, code).map_err(|error| {
             admission::reject("module-invalid", format!("the module is not valid: {error:#}"))
         })?;
@@ -175,7 +177,7 @@ impl Engine {
     /// Prepares to run queries of a loaded module.
     ///
     /// # Errors
-    /// [`QueryError::Busy`] if too many exist. [`QueryError::Fault`] if the module is not loaded.
+    /// [`QueryError::Busy`] if too many runners exist. [`QueryError::Fault`] if the module is not loaded.
     pub fn query_runner(
         &self,
         hash: ModuleHash,
@@ -248,7 +250,8 @@ impl Engine {
         loaded.ok_or_else(|| Fault::new(format!("module {hash} is not loaded")))
     }
 
-    /// Checks and compiles a module, unless it is loaded. Holds `compiling` while it compiles.
+    /// Checks and compiles a module, unless it is loaded. Holds `compiling` while it compiles. The outer error is a
+    /// failure of this node, and the inner one is the module's.
     fn load_with(
         &self,
         compiling: &Mutex<()>,
@@ -271,29 +274,33 @@ impl Engine {
             Ok(manifest) => manifest,
             Err(rejected) => return Ok(Err(rejected)),
         };
-        if self.modules.lock().set_limits(hash, admission_limits) {
+        // If the module is loaded, this records that it has passed the new limits too, and returns true.
+        let reuse_loaded = || self.modules.lock().set_limits(hash, admission_limits);
+        // The module may have been loaded under different limits. Its compiled code does not depend on them.
+        if reuse_loaded() {
             return Ok(Ok(manifest));
         }
         let _compiling = compiling.lock();
-        // Another thread may have compiled the module in the meantime.
-        if self.modules.lock().set_limits(hash, admission_limits) {
+        // Another thread may have loaded the module while this one waited for the lock.
+        if reuse_loaded() {
             return Ok(Ok(manifest));
         }
-        let code = match self.compile(hash, code, &manifest) {
-            Ok(code) => code,
-            // Another thread was faster.
-            Err(_) if self.modules.lock().set_limits(hash, admission_limits) => {
-                return Ok(Ok(manifest));
+        let compiled = match self.compile(hash, code, &manifest) {
+            Ok(compiled) => compiled,
+            Err(fault) => {
+                // `load` and `load_ahead` may compile the same module at once. The slower one then fails.
+                let was_overtaken = reuse_loaded();
+                return if was_overtaken { Ok(Ok(manifest)) } else { Err(fault) };
             }
-            Err(fault) => return Err(fault),
         };
-        let loaded = LoadedModule { manifest: manifest.clone(), code, limits: admission_limits };
+        let loaded =
+            LoadedModule { manifest: manifest.clone(), code: compiled, limits: admission_limits };
         self.modules.lock().insert(hash, loaded);
         Ok(Ok(manifest))
     }
 
-    /// Compiles a module, or loads its code from the cache. [`Modules::load`] and
-    /// [`Modules::load_ahead`] may compile the same module at once. The slower one fails.
+    /// Compiles a module, or loads its code from the cache. If another thread loads the module meanwhile, the compiler
+    /// process is killed, and this fails.
     fn compile(
         &self,
         hash: ModuleHash,
@@ -324,9 +331,9 @@ impl Engine {
         // process, from the compiler process that it started, or from the cache. The cache checks
         // a checksum over the code and over the compatibility hash of the engine.
         //
-        // Only the patching compiler of local tools changes this output: it overwrites the bytes of one data
-        // segment in place (`code_reuse.rs`). That relies on wasmtime copying them into the guest's memory without
-        // interpreting them, which it does not promise. So such code has its own key in the cache.
+        // There is one exception. To save a compilation, local tools *patch* this output: they overwrite the bytes of
+        // one data segment (`code_reuse.rs`). wasmtime only copies those bytes into the module's memory, but does not
+        // promise that. So patched code has its own key in the cache, under which other engines never look.
         #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
         unsafe {
             Module::deserialize(&self.engine, compiled)

@@ -1,8 +1,12 @@
 //! Host functions that modules can import. docs/internals/module-abi.md describes them.
 //!
 //! Each function checks its pointers, takes fuel, and then calls the
-//! [`Context`](quorate_core::context), which checks all other limits. Create errors only when they
-//! occur: that takes longer than a whole call.
+//! [`Context`](quorate_core::context), which checks all other limits. Taking fuel needs the whole `Caller`, so the
+//! memory is borrowed once before and once after it. Construct errors lazily, because constructing one takes longer
+//! than a whole call.
+//!
+//! Parameters such as `key` and `key_len` are a pointer and a length in the module's memory. `out` and `out_cap` are a
+//! buffer for the result. An empty `end` means that a range has no upper bound.
 
 use std::ops::Range;
 
@@ -51,6 +55,7 @@ pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
     Ok(())
 }
 
+/// Returns the length of the value, or -1 if the key does not exist. Copies the value only if it fits into `out`.
 fn store_get(
     mut caller: Caller<'_, Guest>,
     key: i32,
@@ -61,7 +66,7 @@ fn store_get(
     let (memory, _) = memory_and_guest(&mut caller)?;
     let key = range(memory, key, key_len)?;
     let out = range(memory, out, out_cap)?;
-    pay(&mut caller, cost::STORE_GET + bytes(key.len()))?;
+    pay(&mut caller, cost::STORE_GET + fuel_for_bytes(key.len()))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     let Some(value) = guest.context.get(&memory[key]).map_err(HostError::from)? else {
         return Ok(-1);
@@ -69,7 +74,7 @@ fn store_get(
     if value.len() <= out.len() {
         memory[out][..value.len()].copy_from_slice(&value);
     }
-    pay(&mut caller, bytes(value.len()))?;
+    pay(&mut caller, fuel_for_bytes(value.len()))?;
     Ok(value.len() as i64)
 }
 
@@ -83,7 +88,7 @@ fn store_put(
     let (memory, _) = memory_and_guest(&mut caller)?;
     let key = range(memory, key, key_len)?;
     let value = range(memory, value, value_len)?;
-    pay(&mut caller, cost::STORE_PUT + bytes(key.len()) + bytes(value.len()))?;
+    pay(&mut caller, cost::STORE_PUT + fuel_for_bytes(key.len()) + fuel_for_bytes(value.len()))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     guest.context.put(&memory[key], &memory[value]).map_err(HostError::from)
 }
@@ -91,11 +96,12 @@ fn store_put(
 fn store_delete(mut caller: Caller<'_, Guest>, key: i32, key_len: i32) -> Result<()> {
     let (memory, _) = memory_and_guest(&mut caller)?;
     let key = range(memory, key, key_len)?;
-    pay(&mut caller, cost::STORE_DELETE + bytes(key.len()))?;
+    pay(&mut caller, cost::STORE_DELETE + fuel_for_bytes(key.len()))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     guest.context.delete(&memory[key]).map_err(HostError::from)
 }
 
+/// Deletes up to `limit` keys, and returns their number.
 fn store_delete_range(
     mut caller: Caller<'_, Guest>,
     start: i32,
@@ -107,8 +113,8 @@ fn store_delete_range(
     let (memory, _) = memory_and_guest(&mut caller)?;
     let start = range(memory, start, start_len)?;
     let end = range(memory, end, end_len)?;
-    let fixed = cost::STORE_RANGE + bytes(start.len()) + bytes(end.len());
-    pay(&mut caller, fixed)?;
+    let base_cost = cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len());
+    pay(&mut caller, base_cost)?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     let context = &mut guest.context;
     let walked_before = context.keys_walked();
@@ -118,13 +124,15 @@ fn store_delete_range(
         .delete_range(&memory[start], end, limit.cast_unsigned())
         .map_err(HostError::from)?;
     let walked = context.keys_walked() - walked_before;
-    let written = context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
-    let variable =
-        walked * cost::KEY_WALKED + u64::from(deleted) * cost::KEY_DELETED + written * cost::BYTE;
-    pay(&mut caller, variable)?;
+    // For each deleted key, the context counts its length and `RECORD_BYTES`. Only the length costs fuel.
+    let key_bytes = context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
+    let work_cost =
+        walked * cost::KEY_WALKED + u64::from(deleted) * cost::KEY_DELETED + key_bytes * cost::BYTE;
+    pay(&mut caller, work_cost)?;
     Ok(deleted.cast_signed())
 }
 
+/// Writes up to `limit` entries of a range into `out`, and returns [`ScanPage::result`].
 #[expect(clippy::too_many_arguments, reason = "the ABI's parameters")]
 fn store_scan(
     mut caller: Caller<'_, Guest>,
@@ -149,8 +157,8 @@ fn store_scan(
     if start.len() > KEY_BYTES_MAX || end.len() > KEY_BYTES_MAX {
         return Err(HostError::trap(Trap::WriteLimit));
     }
-    let fixed = cost::STORE_RANGE + bytes(start.len()) + bytes(end.len());
-    pay(&mut caller, fixed)?;
+    let base_cost = cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len());
+    pay(&mut caller, base_cost)?;
     let fuel = caller.get_fuel()?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     // Copy the keys, because they may overlap with `out`.
@@ -162,7 +170,7 @@ fn store_scan(
         entries: 0,
         entries_max: limit.cast_unsigned().min(SCAN_KEYS_MAX),
         with_values: flags & FLAG_KEYS_ONLY == 0,
-        needed: 0,
+        first_entry_bytes: 0,
         read_cost: 0,
         fuel,
     };
@@ -189,7 +197,7 @@ struct ScanPage<'a> {
     entries_max: u32,
     with_values: bool,
     /// Size of the first entry if `out` is too small for it, otherwise 0.
-    needed: usize,
+    first_entry_bytes: usize,
     /// Fuel for the bytes that were read.
     read_cost: u64,
     /// Fuel that the module has left.
@@ -198,16 +206,17 @@ struct ScanPage<'a> {
 
 impl ScanPage<'_> {
     fn add(&mut self, key: &[u8], value: &Value) -> Visit {
-        self.read_cost += bytes(key.len()) + bytes(value.len());
-        // Stop early if the fuel is too low anyway.
+        self.read_cost += fuel_for_bytes(key.len()) + fuel_for_bytes(value.len());
+        // The module cannot pay for the scan any more, so the call will trap. Reading further would be wasted.
         if self.read_cost + u64::from(self.entries) * cost::KEY_WALKED > self.fuel {
             return Visit::Stop;
         }
         let value: &[u8] = if self.with_values { value } else { &[] };
+        // An entry is the length of the key (4 bytes), the length of the value (4), the key and the value.
         let needed = 8 + key.len() + value.len();
         let Some(entry) = self.out[self.written..].get_mut(..needed) else {
             if self.entries == 0 {
-                self.needed = needed;
+                self.first_entry_bytes = needed;
             }
             return Visit::Stop;
         };
@@ -220,16 +229,20 @@ impl ScanPage<'_> {
         if self.entries == self.entries_max { Visit::Stop } else { Visit::More }
     }
 
-    /// Returns the size and number of the entries, or the needed size as a negative number.
+    /// Returns `written` in the high 32 bits, and `entries` in the low ones. If not even the first entry fits, returns
+    /// minus its size, so that the module can try again with a larger buffer.
     fn result(&self) -> i64 {
-        if self.needed > 0 {
-            -(self.needed as i64)
+        if self.first_entry_bytes > 0 {
+            -(self.first_entry_bytes as i64)
         } else {
             ((self.written as i64) << 32) | i64::from(self.entries)
         }
     }
 }
 
+/// Looks up the name of the client that owns a session. `session` points to the 16 bytes of the session's id.
+///
+/// Returns the length of the name, or -1 if there is none. Copies the name only if it fits into `out`.
 fn session_client(
     mut caller: Caller<'_, Guest>,
     session: i32,
@@ -252,10 +265,11 @@ fn session_client(
     Ok(client.len() as i64)
 }
 
+/// Requests an effect outside the data, such as a timer or a message to a session.
 fn emit(mut caller: Caller<'_, Guest>, effect: i32, effect_len: i32) -> Result<()> {
     let (memory, _) = memory_and_guest(&mut caller)?;
     let effect = range(memory, effect, effect_len)?;
-    pay(&mut caller, cost::EMIT + bytes(effect.len()))?;
+    pay(&mut caller, cost::EMIT + fuel_for_bytes(effect.len()))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     guest.context.emit(&memory[effect]).map_err(HostError::from)
 }
@@ -266,7 +280,7 @@ fn log(mut caller: Caller<'_, Guest>, level: i32, text: i32, text_len: i32) -> R
     };
     let (memory, _) = memory_and_guest(&mut caller)?;
     let text = range(memory, text, text_len)?;
-    pay(&mut caller, cost::LOG + bytes(text.len().min(TEXT_BYTES_MAX)))?;
+    pay(&mut caller, cost::LOG + fuel_for_bytes(text.len().min(TEXT_BYTES_MAX)))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     if guest.admit_log_line() {
         guest.report(Diagnostic::Logged { level, text: printable(&memory[text]) });
@@ -274,6 +288,7 @@ fn log(mut caller: Caller<'_, Guest>, level: i32, text: i32, text_len: i32) -> R
     Ok(())
 }
 
+/// Reports a panic of the module, and ends its call with a trap.
 fn abort(
     mut caller: Caller<'_, Guest>,
     message: i32,
@@ -302,6 +317,7 @@ fn memory_and_guest<'a>(
     Ok(memory.data_and_store_mut(caller))
 }
 
+/// Like [`checked_range`], for the parameters of a host function. Traps if the range is not inside `memory`.
 fn range(memory: &[u8], pointer: i32, length: i32) -> Result<Range<usize>> {
     checked_range(memory, pointer.cast_unsigned(), length.cast_unsigned())
         .ok_or_else(|| HostError::trap(Trap::BadPointer))
@@ -314,11 +330,11 @@ pub(crate) fn checked_range(memory: &[u8], pointer: u32, length: u32) -> Option<
     (end <= memory.len()).then_some(start..end)
 }
 
-/// Fuel for `count` bytes.
-fn bytes(count: usize) -> u64 {
+fn fuel_for_bytes(count: usize) -> u64 {
     count as u64 * cost::BYTE
 }
 
+/// Takes `fuel` from the module. Traps if it has less.
 fn pay(caller: &mut Caller<'_, Guest>, fuel: u64) -> Result<()> {
     match caller.get_fuel()?.checked_sub(fuel) {
         Some(left) => caller.set_fuel(left),

@@ -16,15 +16,20 @@ use crate::imports::checked_range;
 use crate::recursion::WRAPPER_NAME;
 use crate::stack;
 
-/// Fuel for queries, which have a deadline instead.
+/// Fuel for queries, which are limited by a deadline instead.
 pub(crate) const UNLIMITED_FUEL: u64 = u64::MAX;
-/// Deadline for operations, which have fuel instead. wasmtime adds the epoch to it, without a check for
-/// overflow.
+/// Deadline for operations of the log, which are limited by fuel instead. It is not `u64::MAX`, because wasmtime adds
+/// its current epoch (its clock) without a check for overflow.
 const NO_DEADLINE: u64 = u64::MAX / 2;
 /// Memory growth after which an instance is not used again, in bytes.
-const SPENT_GROWTH_BYTES: usize = 16 << 20;
+const DISCARD_GROWTH_BYTES: usize = 16 << 20;
 /// Largest result of a conversion between a payload and JSON, in bytes.
 const PAYLOAD_JSON_BYTES_MAX: u64 = 8 << 20;
+
+// The first byte of an *outcome*, which is the bytes that an export returns.
+const TAG_SUCCESS: u8 = 0;
+const TAG_APPLICATION_ERROR: u8 = 1;
+const TAG_NEXT_STEP: u8 = 2;
 
 /// Gets pointer and length of the input, and returns pointer and length of the outcome.
 type ExportFunction = TypedFunc<(i32, i32), i64>;
@@ -73,8 +78,8 @@ impl WasmInstance {
         let fault = |error: wasmtime::Error| Fault::new(format!("instantiate a module: {error:#}"));
         let mut store = Store::new(module.engine(), guest);
         store.limiter(|guest| guest);
-        // wasmtime may run code to initialise memory and tables, and this code is limited like any
-        // other. Allow as much as possible: admission has limited the data, and it must not fail.
+        // wasmtime may run code to initialise memory and tables, and that needs fuel and time. It must
+        // not fail, so lift both limits. Admission has already limited the amount of data.
         store.set_fuel(UNLIMITED_FUEL).map_err(fuel_fault)?;
         store.set_epoch_deadline(NO_DEADLINE);
         let instance = module.instantiate(&mut store).map_err(fault)?;
@@ -99,11 +104,12 @@ impl WasmInstance {
         })
     }
 
-    /// Ends calls once the epoch has advanced by `ticks` from now.
+    /// Ends calls once wasmtime's epoch, the clock for deadlines, has advanced by `ticks` from now.
     pub(crate) fn set_deadline(&mut self, ticks: u64) {
         self.store.set_epoch_deadline(ticks.min(NO_DEADLINE));
     }
 
+    /// Calls an export, and reports its failure to the diagnostics. The first call also initialises the module.
     fn call_on_this_thread(
         &mut self,
         export: Export,
@@ -114,21 +120,21 @@ impl WasmInstance {
         if self.has_failed {
             return Err(Fault::new("an instance was called after it had trapped"));
         }
-        // Also stays true after a fault or a panic.
+        // Assume failure until the call succeeds, so that the flag stays set after a fault or a panic.
         self.has_failed = true;
         self.store.set_fuel(fuel_max).map_err(fuel_fault)?;
-        let mut fuel = 0;
+        let mut initialize_fuel = 0;
         let result = match self.initialize.take() {
-            // The store has no context yet, so this cannot read or write data.
+            // Only `run` lends the context to the module, so `initialize` cannot read or write data.
             Some(initialize) => initialize.call(&mut self.store, ()).and_then(|()| {
-                // The call gets all its fuel, so that its result does not depend on other calls.
-                fuel = fuel_max - self.store.get_fuel()?.min(fuel_max);
+                initialize_fuel = self.fuel_used(fuel_max)?;
+                // Refill the fuel, so that the result does not depend on whether this is the instance's first call.
                 self.store.set_fuel(fuel_max)?;
                 self.run(export, input, context)
             }),
             None => self.run(export, input, context),
         };
-        fuel += fuel_max - self.store.get_fuel().map_err(fuel_fault)?.min(fuel_max);
+        let fuel = initialize_fuel + self.fuel_used(fuel_max).map_err(fuel_fault)?;
         let (outcome, backtrace) = match result {
             Ok(outcome) => (outcome, Vec::new()),
             Err(error) => {
@@ -136,38 +142,43 @@ impl WasmInstance {
                 (Err(self.trap_of(export, &error)?), backtrace)
             }
         };
-        match outcome {
-            Ok(_) => self.has_failed = false,
-            // No report, because the module may leave out optional exports.
-            Err(Trap::NoSuchExport) => {}
-            // No report, because the conversion is repeated without a limit of fuel.
-            Err(Trap::OutOfFuel) if is_conversion(export) => {}
-            Err(trap) => {
-                let guest = self.store.data();
-                let is_limited = fuel_max != UNLIMITED_FUEL;
-                let fuel = is_limited.then_some(FuelUsage { used: fuel, max: fuel_max });
-                guest.diagnostics.report(
-                    DiagnosticOrigin { module: guest.module, operation: context.operation() },
-                    Diagnostic::Trapped { trap, export, backtrace, fuel },
-                );
-            }
+        self.has_failed = outcome.is_err();
+        if let Err(trap) = outcome
+            && is_worth_reporting(trap, export)
+        {
+            let is_limited = fuel_max != UNLIMITED_FUEL;
+            let usage =
+                if is_limited { Some(FuelUsage { used: fuel, max: fuel_max }) } else { None };
+            self.report(context, Diagnostic::Trapped { trap, export, backtrace, fuel: usage });
         }
         if export == Export::Apply
-            && let Some(failed) = Diagnostic::of_hook(input, &outcome)
+            && let Some(hook_failure) = Diagnostic::of_hook(input, &outcome)
         {
-            let guest = self.store.data();
-            let origin = DiagnosticOrigin { module: guest.module, operation: context.operation() };
-            guest.diagnostics.report(origin, failed);
+            self.report(context, hook_failure);
         }
         let growth = self.memory.data_size(&self.store) - self.memory_bytes_initial;
         Ok(CallResult {
-            discard_instance: self.has_failed || growth >= SPENT_GROWTH_BYTES,
+            discard_instance: self.has_failed || growth >= DISCARD_GROWTH_BYTES,
             outcome,
             fuel,
         })
     }
 
+    /// Returns the fuel that was used since the store was filled with `fuel_max`.
+    fn fuel_used(&self, fuel_max: u64) -> wasmtime::Result<u64> {
+        Ok(fuel_max.saturating_sub(self.store.get_fuel()?))
+    }
+
+    fn report(&self, context: &CallContext, diagnostic: Diagnostic) {
+        let guest = self.store.data();
+        let origin = DiagnosticOrigin { module: guest.module, operation: context.operation() };
+        guest.diagnostics.report(origin, diagnostic);
+    }
+
     /// Writes the input, calls the export and reads the outcome.
+    ///
+    /// The outer error comes from wasmtime, and [`Self::trap_of`] decides whose fault it is. The inner one is a trap
+    /// that this function finds itself, such as a bad outcome.
     fn run(
         &mut self,
         export: Export,
@@ -199,9 +210,10 @@ impl WasmInstance {
         };
         memory[range].copy_from_slice(input);
         let parameters = (pointer.cast_signed(), length.cast_signed());
-        let pair = function.call(&mut *lent.store, parameters)?.cast_unsigned();
+        // The outcome's pointer is in the high 32 bits, and its length in the low ones.
+        let packed = function.call(&mut *lent.store, parameters)?.cast_unsigned();
         let memory = self.memory.data(&*lent.store);
-        Ok(match checked_range(memory, (pair >> 32) as u32, pair as u32) {
+        Ok(match checked_range(memory, (packed >> 32) as u32, packed as u32) {
             Some(range) => decode_outcome(export, &memory[range], payload_bytes_max),
             None => Err(Trap::BadOutcome),
         })
@@ -230,6 +242,7 @@ impl WasmInstance {
         let trap = error.downcast_ref::<wasmtime::Trap>();
         let backtrace = error.downcast_ref::<WasmBacktrace>();
         let innermost = backtrace.and_then(|backtrace| backtrace.frames().first());
+        // `recursion.rs` wraps recursive functions. A wrapper executes `unreachable` when the stack is too deep.
         if matches!(trap, Some(wasmtime::Trap::UnreachableCodeReached))
             && innermost.and_then(|frame| frame.func_name()) == Some(WRAPPER_NAME)
         {
@@ -237,6 +250,16 @@ impl WasmInstance {
         }
         trap.and_then(|trap| convert_trap(*trap))
             .ok_or_else(|| Fault::new(format!("call a module's {export:?}: {error:#}")))
+    }
+}
+
+fn is_worth_reporting(trap: Trap, export: Export) -> bool {
+    match trap {
+        // A module may leave out optional exports.
+        Trap::NoSuchExport => false,
+        // A conversion is first tried with little fuel, and then repeated without a limit.
+        Trap::OutOfFuel => !is_conversion(export),
+        _ => true,
     }
 }
 
@@ -259,10 +282,12 @@ fn missing_export() -> wasmtime::Error {
     wasmtime::Error::msg("an admitted export is missing")
 }
 
-/// Converts a payload of a module with the codec `json`, whose payloads are JSON already. Only errors
-/// have any text. `input` is the kind of the payload, and then the payload or its JSON.
+/// Stands in for the conversions of a module whose payloads are JSON already, and checks that they are. The exception
+/// is the payload of an error: it is plain text, and becomes a JSON string.
+///
+/// `input` is one byte for the [`PayloadKind`], and then the bytes to convert.
 fn convert_json(export: Export, input: &[u8]) -> ModuleReturn {
-    /// The same code as in `quorate-guest`.
+    /// The error code that the SDK for modules uses in this case.
     const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
     let (kind, payload) = input.split_first().unwrap_or((&0, input));
     if export == Export::PayloadToJson && *kind == PayloadKind::Error as u8 {
@@ -311,12 +336,14 @@ fn decode_outcome(
         }
     };
     match (bytes, export) {
-        ([0, response @ ..], _) => Ok(ModuleReturn::Success(copy(response)?)),
-        ([1, a, b, c, d, payload @ ..], _) => Ok(ModuleReturn::ApplicationError {
-            code: u32::from_le_bytes([*a, *b, *c, *d]),
-            payload: copy(payload)?,
-        }),
-        ([2, cursor @ ..], Export::Migrate | Export::MigrateDown | Export::Prepare) => {
+        ([TAG_SUCCESS, response @ ..], _) => Ok(ModuleReturn::Success(copy(response)?)),
+        ([TAG_APPLICATION_ERROR, a, b, c, d, payload @ ..], _) => {
+            Ok(ModuleReturn::ApplicationError {
+                code: u32::from_le_bytes([*a, *b, *c, *d]),
+                payload: copy(payload)?,
+            })
+        }
+        ([TAG_NEXT_STEP, cursor @ ..], Export::Migrate | Export::MigrateDown | Export::Prepare) => {
             Ok(ModuleReturn::NextStep(copy(cursor)?))
         }
         _ => Err(Trap::BadOutcome),

@@ -1,4 +1,4 @@
-//! Admits WebAssembly modules, and runs them in wasmtime with limits on memory and instructions.
+//! Checks WebAssembly modules (*admission*), and runs them in wasmtime with limits on memory and instructions.
 //!
 //! [`Engine`] implements [`quorate_core::module::Modules`]. The result of a call depends only on
 //! the module, the input, the context and the fuel. It is the same on all nodes with the same

@@ -34,14 +34,14 @@ impl Drop for QueryPermit<'_> {
     }
 }
 
-/// Runs queries of one module, one after the other. From
-/// [`Engine::query_runner`](crate::Engine::query_runner).
+/// Runs queries of one module, one after the other. Created by [`Engine::query_runner`](crate::Engine::query_runner).
 ///
 /// Queries share an instance, which is faster. If a query traps in an instance that other queries
 /// have used, it runs again in a new one. So its result does not depend on the other queries.
 pub struct QueryRunner<'a> {
     _permit: QueryPermit<'a>,
     module: Arc<CompiledModule>,
+    /// The host's state for an instance. Each new instance gets a fresh one with the same settings.
     guest: Guest,
     /// Instance for the next query, if the last one left it usable.
     pub(crate) instance: Option<WasmInstance>,
@@ -109,14 +109,14 @@ impl<'a> QueryRunner<'a> {
                 None => WasmInstance::new(Arc::clone(&self.module), self.guest.for_new_instance())?,
             };
             instance.set_deadline(ticks);
-            let ran = instance.call(export, input, UNLIMITED_FUEL, context)?;
-            if !ran.discard_instance {
+            let result = instance.call(export, input, UNLIMITED_FUEL, context)?;
+            if !result.discard_instance {
                 self.instance = Some(instance);
             }
-            match ran.outcome {
+            match result.outcome {
                 // Try again, except after a timeout, which would only happen again.
                 Err(trap) if was_used && trap != Trap::Deadline => {}
-                _ => return Ok(ran),
+                _ => return Ok(result),
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Requests of administrators: list and close sessions, and propose operations that change the
-//! cluster.
+//! Handles the requests that the admin API sends to the gateway task: list and close sessions, and propose operations
+//! that change the cluster.
 
 use quorate_core::entry::Operation;
 use quorate_core::result::{OperationResult, Refusal};
@@ -21,6 +21,7 @@ impl Gateway {
             (AdminRequest::Sessions { filter, reply }, leader) => {
                 send_reply(reply, leader.map(|leader| leader.session_statuses(filter)));
             }
+            // A hold stops all proposals for a moment; see `hold.rs`.
             (AdminRequest::Hold { reply }, _) => self.begin_hold(reply),
             (AdminRequest::Release { hold }, _) => {
                 self.holds.release(hold);
@@ -35,7 +36,7 @@ impl Gateway {
                 if leader.state.sessions.get(session).is_some() {
                     leader.close_for_admin(session, reply);
                 } else {
-                    // A deposed leader must not say that there is no such session.
+                    // A deposed leader must not say that there is no such session. So do a ReadIndex first.
                     leader.reads.push(PendingRead::CloseSession { session, reply });
                 }
             }
@@ -87,8 +88,8 @@ impl Leader<'_> {
         self.batcher.push_internal(operation, Requester::AdminProposal { reply });
     }
 
-    /// Closes a session. A session that this node does not know must not exist: see
-    /// [`PendingRead::CloseSession`].
+    /// Closes a session. Reports an unknown session as missing, so call this for an unknown one only after a ReadIndex
+    /// ([`PendingRead::CloseSession`]).
     pub(super) fn close_for_admin(&mut self, session: SessionId, reply: CloseReply) {
         let Some(live) = self.state.sessions.get(session) else {
             return send_reply(reply, Err(CloseRefused::NoSession));

@@ -13,7 +13,7 @@ use quorate_runtime::drive::Instant;
 /// The pause for commands, as a multiple of the time that the step took. Followers apply a step later than the leader,
 /// so a step delays commands for longer than its own duration.
 const PAUSE_FACTOR: u32 = 3;
-/// The libraries of modules set the timer of the next step a millisecond ahead.
+/// The SDKs for modules set the timer of the next step a millisecond ahead.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Limits the pause after a step that was slow for another reason, such as a slow disk.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

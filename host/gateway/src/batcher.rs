@@ -1,7 +1,9 @@
 //! Packs operations into log entries.
 //!
-//! Each connection has a queue, and the queues take turns. While entries are being written, the
-//! next one fills up. No timer is needed.
+//! Each client connection has a queue, and the queues take turns. The *internal* queue, for the operations of the
+//! leader itself and of administrators, goes first.
+//!
+//! No timer is needed to form batches: while earlier entries are being replicated, operations gather for the next one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,27 +15,28 @@ use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
 
-/// Proposed entries that are not applied yet.
+/// Maximum number of entries *in flight*: proposed, but not applied yet.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 /// An entry is full with this many operations, or bytes of them.
 const ENTRY_OPERATIONS_MAX: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// An entry with this many operations, or bytes of them, is proposed while others are in flight.
-const WORTH_OPERATIONS: usize = 128;
-const WORTH_BYTES: usize = 128 << 10;
-/// A connection adds about this much to an entry before it is another one's turn.
+/// An entry is *large* with this many operations, or bytes of them. It then does not wait for earlier entries.
+const LARGE_ENTRY_OPERATIONS: usize = 128;
+const LARGE_ENTRY_BYTES: usize = 128 << 10;
+/// A connection adds about this much to an entry before the next connection gets its turn.
 const TURN_BYTES: usize = 64 << 10;
-/// Limit of queued internal operations. Further requests of operators are refused, and timers and
+/// Limit of queued internal operations. Further requests of administrators are refused, and timers and
 /// expiries wait.
 pub(super) const INTERNAL_MAX: usize = 256;
 
-/// An operation, and who gets the result.
+/// An operation, and the recipient of its result.
 #[derive(Debug)]
 pub(super) struct QueuedOperation {
     pub(super) operation: Operation,
     pub(super) requester: Requester,
 }
 
+/// The party that waits for the result of an operation.
 #[derive(Debug)]
 pub(super) enum Requester {
     CreateSession {
@@ -124,7 +127,7 @@ impl Batcher {
         self.queues.remove(&connection).unwrap_or_default()
     }
 
-    /// Drops all queued operations, and returns who waits for them.
+    /// Drops all queued operations, and returns their requesters.
     pub(super) fn clear(&mut self) -> Vec<Requester> {
         self.run_queue.clear();
         let queued = self.queues.values_mut().flat_map(|queue| queue.drain(..));
@@ -133,19 +136,23 @@ impl Batcher {
 
     /// Returns true if another entry should be proposed now.
     ///
-    /// An entry of a hundred operations costs little more than an entry of one. So the first entry
-    /// goes at once, the second when it is as large as the first, and others when they are large.
+    /// An entry of a hundred operations costs little more than an entry of one. So the more entries are in flight, the
+    /// more operations must be queued:
+    ///
+    /// - With none in flight, one operation is enough.
+    /// - With one in flight, the new entry must have as many operations as that one, or be large.
+    /// - With more in flight, the new entry must be large.
     pub(super) fn is_ready(&self) -> bool {
         match self.entries_in_flight {
             0 => self.has_queued(1),
             _ if self.is_serial => false,
-            1 => self.has_queued(self.operations_in_flight.min(WORTH_OPERATIONS)),
-            2..ENTRIES_IN_FLIGHT_MAX => self.has_queued(WORTH_OPERATIONS),
+            1 => self.has_queued(self.operations_in_flight.min(LARGE_ENTRY_OPERATIONS)),
+            2..ENTRIES_IN_FLIGHT_MAX => self.has_queued(LARGE_ENTRY_OPERATIONS),
             _ => false,
         }
     }
 
-    /// Returns true if this many operations, or many bytes of them, are queued.
+    /// Returns true if this many operations are queued, or [`LARGE_ENTRY_BYTES`] of them.
     fn has_queued(&self, operations: usize) -> bool {
         let queues = self.run_queue.iter().filter_map(|id| self.queues.get(id));
         let mut found = 0;
@@ -153,7 +160,7 @@ impl Batcher {
         for queued in self.internal.iter().chain(queues.flatten()) {
             found += 1;
             bytes += queued.operation.bytes_bound();
-            if found >= operations || bytes >= WORTH_BYTES {
+            if found >= operations || bytes >= LARGE_ENTRY_BYTES {
                 return true;
             }
         }
@@ -175,9 +182,10 @@ impl Batcher {
         Some(batch)
     }
 
+    /// Takes the internal operations, and then those of the connections in turn, until the entry is full.
     fn fill_batch(&mut self) -> Batch {
         let mut batch = Batch { is_single: self.is_serial, ..Batch::default() };
-        if batch.take(&mut self.internal, ENTRY_BYTES_MAX) == Taken::Full {
+        if batch.take(&mut self.internal, ENTRY_BYTES_MAX) == Stop::EntryFull {
             return batch;
         }
         while let Some(id) = self.run_queue.pop_front() {
@@ -185,9 +193,9 @@ impl Batcher {
                 continue;
             };
             match batch.take(queue, TURN_BYTES) {
-                Taken::All => {}
-                Taken::Turn => self.run_queue.push_back(id),
-                Taken::Full => {
+                Stop::QueueEmpty => {}
+                Stop::TurnOver => self.run_queue.push_back(id),
+                Stop::EntryFull => {
                     self.run_queue.push_front(id);
                     break;
                 }
@@ -196,14 +204,14 @@ impl Batcher {
         batch
     }
 
-    /// An entry with this many operations was applied, or is lost.
+    /// Notes that an entry with this many operations is no longer in flight, whether it was applied or not.
     pub(super) fn completed(&mut self, operations: usize) {
         self.entries_in_flight -= 1;
         self.operations_in_flight -= operations;
     }
 }
 
-/// The operations of one entry, and who gets the result of each.
+/// The operations of one entry, and the requester of each.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) operations: Vec<Operation>,
@@ -215,29 +223,28 @@ pub(super) struct Batch {
 
 /// Reason for [`Batch::take`] to stop.
 #[derive(Debug, PartialEq, Eq)]
-enum Taken {
-    /// The queue is empty.
-    All,
-    /// The queue had its turn.
-    Turn,
-    /// The next operation does not fit into the entry.
-    Full,
+enum Stop {
+    QueueEmpty,
+    /// The queue has added its share, and goes to the back of the line.
+    TurnOver,
+    /// The next operation does not fit into the entry. The queue goes first in the next entry.
+    EntryFull,
 }
 
 impl Batch {
-    /// Takes operations from `queue`, at most about `turn_bytes`.
-    fn take(&mut self, queue: &mut VecDeque<QueuedOperation>, turn_bytes: usize) -> Taken {
+    /// Takes operations from `queue`, up to `turn_bytes`. The first one may exceed that.
+    fn take(&mut self, queue: &mut VecDeque<QueuedOperation>, turn_bytes: usize) -> Stop {
         let mut taken_bytes = 0;
         while let Some(next) = queue.front() {
             let bytes = next.operation.bytes_bound();
-            // Check the turn before the room. Otherwise a queue whose next operation does not fit
-            // stays in front, and is first in the next entry too.
+            // If the turn is over and the entry is full, report the end of the turn. Otherwise a queue with large
+            // operations would go first in every entry.
             let exceeds_turn = self.is_single || taken_bytes + bytes > turn_bytes;
             if taken_bytes > 0 && exceeds_turn {
-                return Taken::Turn;
+                return Stop::TurnOver;
             }
             if !self.has_room(&next.operation, bytes) {
-                return Taken::Full;
+                return Stop::EntryFull;
             }
             taken_bytes += bytes;
             self.bytes += bytes;
@@ -246,10 +253,10 @@ impl Batch {
                 self.requesters.push(requester);
             }
         }
-        Taken::All
+        Stop::QueueEmpty
     }
 
-    /// The first operation always fits. Some operations must be the only one of their entry.
+    /// Returns true if the entry may take `next`, whose size is `bytes`. An empty entry takes any operation.
     fn has_room(&self, next: &Operation, bytes: usize) -> bool {
         let Some(first) = self.operations.first() else {
             return true;
@@ -261,6 +268,7 @@ impl Batch {
             && self.bytes + bytes <= ENTRY_BYTES_MAX
     }
 
+    /// Puts [`Operation::RefuseGrowth`] first, unless the entry's operation must be alone.
     fn refuse_growth(&mut self) {
         if self.operations.first().is_some_and(|first| !first.must_be_alone()) {
             self.operations.insert(0, Operation::RefuseGrowth);
@@ -275,6 +283,7 @@ mod tests {
     use quorate_core::entry::CommandHeader;
     use quorate_protocol::{Generation, RequestId};
 
+    /// Returns a command whose payload has this many bytes.
     fn command(bytes: usize) -> QueuedOperation {
         let session = SessionId([1; 16]);
         let operation = Operation::Command {
@@ -294,6 +303,7 @@ mod tests {
         QueuedOperation { operation, requester: Requester::Nobody }
     }
 
+    /// Returns a batcher with these operations, each with the number of its connection.
     fn batcher(queues: impl IntoIterator<Item = (u64, QueuedOperation)>) -> Batcher {
         let mut batcher = Batcher::default();
         for (connection, operation) in queues {
@@ -316,7 +326,7 @@ mod tests {
     fn a_large_command_ends_the_turn_of_its_connection() {
         let large = || command(600 << 10);
         let mut batcher = batcher([(1, large()), (1, command(1)), (2, command(1)), (2, large())]);
-        // The short commands share the first entry. The second large one does not fit.
+        // The first large command and both short ones share an entry. The second large one does not fit into it.
         assert_eq!(entries(&mut batcher), [3, 1]);
     }
 
@@ -334,6 +344,7 @@ mod tests {
         let batch = batcher.next_entry(false).unwrap();
         let first_short =
             batch.operations.iter().position(|operation| operation.bytes_bound() < 10_000);
+        // Six of the long commands fit into a turn of 64 KiB.
         assert_eq!(first_short, Some(6));
     }
 

@@ -3,7 +3,7 @@
 //! A connection serves one session, and each stream of the HTTP API has a session. With channels, thousands
 //! of streams take only a few of the leader's connections. The gateway sees each channel as a connection.
 //!
-//! A new socket of a node, or one without a key, is a *candidate*. If its first message is the
+//! A new socket of a node, or an unauthenticated one, is a *candidate*. If its first message is the
 //! [offer of channels](crate::negotiation), it becomes a *carrier*, and all its later messages are [`ChannelFrame`]s.
 //! Any other first message makes it an ordinary connection for good.
 //!
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::client_socket::{Caller, ClientSocketEvent, ConnectionId};
 use crate::negotiation::offer_channels;
 
-/// The most channels that one carrier may have open.
+/// Maximum number of open channels of one carrier.
 pub const CHANNELS_MAX: usize = 64;
 
 /// A message of a carrier: a tag, the number of a channel, and data.
@@ -25,7 +25,8 @@ pub enum ChannelFrame<'a> {
     /// Sent only to the gateway. The number must be higher than that of every earlier channel of the carrier.
     Open(u16),
     Data(u16, &'a [u8]),
-    /// Sent to the gateway, it is the last frame of a channel. Sent by the gateway, it asks for that last frame.
+    /// Sent to the gateway, this ends a channel. The gateway cannot end one by itself: it sends this frame to ask the
+    /// other side to do so.
     Close(u16),
 }
 
@@ -51,7 +52,7 @@ impl<'a> ChannelFrame<'a> {
     }
 }
 
-/// Something that the listener must do with a socket.
+/// Something that the ZeroMQ listener, which owns the sockets, must do with one of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CarrierAction {
     /// Accept its offer of channels.
@@ -70,16 +71,21 @@ pub(crate) struct Demultiplexer {
     pub(crate) events: Vec<ClientSocketEvent>,
 }
 
+/// The state of a carrier. A candidate has it too, without any channels.
 #[derive(Debug, Default)]
 struct Carrier {
+    /// The address of the other side.
     remote: String,
+    /// `None` if the other side is not authenticated.
     caller: Option<Caller>,
+    /// The numbers of the open channels.
     open: BTreeSet<u16>,
     /// The number of the channel that was opened last.
     newest: Option<u16>,
 }
 
 impl Demultiplexer {
+    /// Handles a new socket. The gateway first sees it as an ordinary connection, even if it is a candidate.
     pub(crate) fn connected(&mut self, socket: u64, remote: String, caller: Option<Caller>) {
         if caller.as_ref().is_none_or(Caller::is_node) {
             let candidate =
@@ -123,6 +129,7 @@ impl Carrier {
         is_new && self.open.len() < CHANNELS_MAX
     }
 
+    /// Adds the event for a frame to `events`. Returns [`CarrierAction::Close`] if the frame breaks a rule.
     fn received(
         &mut self,
         socket: u64,
@@ -133,8 +140,8 @@ impl Carrier {
         let event = match ChannelFrame::decode(frame) {
             Some(ChannelFrame::Open(channel)) if self.may_open(channel) => {
                 if self.newest.is_none() {
-                    // From its first channel on, the gateway must forget the socket itself. Otherwise it would close
-                    // the socket as an idle connection.
+                    // So far, the gateway knows the socket as an ordinary connection. Make it forget that one, or it
+                    // would close the socket as idle.
                     events
                         .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
                 }

@@ -1,7 +1,9 @@
 //! Decodes the messages of clients, and passes each to the part of the gateway that handles it.
 //!
-//! Any node answers requests for the topology, and stale queries. Everything else needs the leader, so other nodes
-//! redirect the client. A client that breaks the protocol loses its connection.
+//! Any node answers requests for the topology (the members and the leader), and stale queries. Everything else needs
+//! the leader, so other nodes redirect the client. A client that breaks the protocol loses its connection.
+//!
+//! Version 2 is the current protocol. Version 1 is that of the clients of zio-raft, a Raft library for Scala.
 
 use bytes::Bytes;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -52,7 +54,9 @@ impl Gateway {
             Ok(Some(Request::QueryV1 { correlation, payload })) => {
                 let correlation = Correlation::V1(correlation);
                 let Some(mut leader) = self.leader() else { return self.redirect_session(id) };
-                if leader.binding(id).is_some() {
+                // In version 1, a query needs a session. If there is none, `binding` also tells the client so.
+                let has_session = leader.binding(id).is_some();
+                if has_session {
                     self.query(id, correlation, Consistency::Linearizable, None, payload);
                 }
             }
@@ -66,6 +70,7 @@ impl Gateway {
         self.close_for_protocol_error(id);
     }
 
+    /// Counts and logs a refused message. `reason` is the label of the metric, and `why` goes into the log.
     fn count_refused(&self, id: ConnectionId, reason: &'static str, why: &dyn std::fmt::Display) {
         let label = Reason { reason: Slug(reason) };
         self.deps.metrics.client_messages_refused.get_or_create(&label).inc();
@@ -83,6 +88,8 @@ impl Gateway {
         }
     }
 
+    /// Passes a message to its handler. `position` is set only for a *numbered* command, a command without a session
+    /// that must run in the order of its client's sequence.
     fn handle_request(
         &mut self,
         id: ConnectionId,
@@ -108,6 +115,7 @@ impl Gateway {
             (M::Command { request, lowest_pending, payload }, Some(mut leader)) => {
                 leader.command(id, request, lowest_pending, payload);
             }
+            // The client abandons a command. Unless the command has run already, it never will.
             (M::Void { request, lowest_pending }, Some(mut leader)) => {
                 leader.void(id, request, lowest_pending);
             }
@@ -139,7 +147,7 @@ impl Gateway {
         }
     }
 
-    /// Handles a command or query that a node sends on behalf of a user, whose token the node has checked.
+    /// Handles a command or query that a node sends on behalf of a user, whose login token the node has checked.
     fn handle_for_user(
         &mut self,
         id: ConnectionId,
@@ -149,6 +157,7 @@ impl Gateway {
         let connection = self.clients.connections.get(id);
         let may_name_users = match connection.and_then(|connection| connection.caller.as_ref()) {
             Some(caller) => caller.is_node(),
+            // The connection is not authenticated, as between the nodes of `quorate dev`.
             None => self.deps.options.accepts_test_users,
         };
         if !may_name_users {
@@ -178,10 +187,12 @@ impl Gateway {
         }
     }
 
+    /// Closes the connection, and tells its client which node leads.
     fn redirect_session(&mut self, id: ConnectionId) {
         self.clients.close(id, SessionCloseReason::NotLeaderAnymore, self.clients.other_leader());
     }
 
+    /// Answers a command that has reached a node which does not lead.
     fn redirect_command(&mut self, id: ConnectionId, request: RequestId) {
         let version = self.clients.connections.get(id).and_then(|connection| connection.version);
         // Version 1 has no response that names the leader, so its clients lose their connection instead.
@@ -197,7 +208,7 @@ impl Gateway {
         }
     }
 
-    /// Records the client for which a node of the cluster uses a connection.
+    /// Handles `ActFor`, with which a node says whose requests it forwards over a connection. Only nodes may send it.
     fn act_for(&mut self, id: ConnectionId, client: String) {
         match self.clients.connections.get_mut(id) {
             Some(connection) if connection.caller.as_ref().is_some_and(Caller::is_node) => {
@@ -216,18 +227,10 @@ impl Gateway {
         user: Option<String>,
         payload: Vec<u8>,
     ) {
-        if consistency == Consistency::Linearizable && self.leader().is_none() {
-            return self.deps.respond_to_query(id, correlation, 0, self.clients.not_leader());
-        }
-        if !self.clients.has_right(id, |caller| caller.may_query) {
-            return self.deps.respond_to_query(id, correlation, 0, Outcome::Forbidden);
-        }
-        let bytes = payload.len();
-        if bytes > COMMAND_BYTES_MAX {
-            return self.deps.respond_to_query(id, correlation, 0, TOO_LARGE);
-        }
-        if !self.clients.connections.admit_query(id, bytes) {
-            return self.deps.respond_to_query(id, correlation, 0, OVERLOADED);
+        if let Err(refusal) = self.admit_query(id, consistency, payload.len()) {
+            // A refused query has seen no log entry.
+            let applied_index = 0;
+            return self.deps.respond_to_query(id, correlation, applied_index, refusal);
         }
         let binding = self.clients.connections.get(id).and_then(|connection| connection.binding);
         let session = binding.map(|binding| binding.session);
@@ -241,10 +244,34 @@ impl Gateway {
         if consistency == Consistency::Stale {
             self.accept_query(query);
         } else {
+            // The query first waits for a ReadIndex.
             self.reads.push(PendingRead::Query(query));
         }
     }
 
+    /// Checks that a query of this many bytes may run, and counts it against the quota of its connection.
+    fn admit_query(
+        &mut self,
+        id: ConnectionId,
+        consistency: Consistency,
+        bytes: usize,
+    ) -> Result<(), Outcome> {
+        if consistency == Consistency::Linearizable && self.leader().is_none() {
+            return Err(self.clients.not_leader());
+        }
+        if !self.clients.has_right(id, |caller| caller.may_query) {
+            return Err(Outcome::Forbidden);
+        }
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(TOO_LARGE);
+        }
+        if !self.clients.connections.admit_query(id, bytes) {
+            return Err(OVERLOADED);
+        }
+        Ok(())
+    }
+
+    /// Forgets a closed connection, and drops its queued commands. Its session lives on until it expires.
     pub(super) fn disconnected(&mut self, id: ConnectionId) {
         let Some(connection) = self.clients.connections.remove(id) else {
             return;
@@ -258,7 +285,8 @@ impl Gateway {
                     self.clients.connections.command_done(id, bytes)
                 }
                 // A client may disconnect right after it closed its session or acknowledged a
-                // request. If there is no room, the session expires, and the request is sent again.
+                // request. Propose these operations anyway, through the internal queue. If that is full, dropping them
+                // is harmless: an unclosed session expires, and an unacknowledged request is sent again.
                 Requester::CloseSession { .. } | Requester::Acknowledgement { .. }
                     if self.batcher.has_internal_room() =>
                 {

@@ -54,9 +54,9 @@ impl Caller {
         Self { name: Self::NODE.to_owned(), key: None, may_command: true, may_query: true }
     }
 
-    /// Checks that the client may create or continue a session with these capabilities. Modules give work to
-    /// sessions with capabilities, so these need the right to send commands. Without capabilities and
-    /// commands, a session only carries queries.
+    /// Checks that the client may create or continue a session with these capabilities. A capability is a label of a
+    /// session, by which a module chooses whom to give work. So a session with capabilities needs the right to send
+    /// commands. Without capabilities and commands, a session only carries queries.
     ///
     /// # Errors
     /// The reason, for the client.
@@ -113,8 +113,8 @@ pub enum ClientSocketEvent {
     Disconnected {
         id: ConnectionId,
     },
-    /// The last event of a channel whose carrier has ended. Only the node in between may have failed, so this
-    /// says nothing about the client behind it.
+    /// The last event of a channel whose *carrier*, the socket that it shares with other channels, has ended. Perhaps
+    /// only the forwarding node has failed, so this says nothing about the client behind it.
     CarrierLost {
         id: ConnectionId,
     },

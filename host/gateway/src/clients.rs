@@ -22,19 +22,20 @@ pub(super) const DISK_FULL: Outcome = Outcome::DiskFull { retry_after_ms: 100 };
 /// Outcome of a command or query with too many bytes.
 pub(super) const TOO_LARGE: Outcome = Outcome::TooLarge { bytes_max: COMMAND_BYTES_MAX as u32 };
 
-/// The part of the gateway that works in every role.
+/// The part of the gateway that works on leaders and followers alike.
 #[derive(Debug)]
 pub(super) struct Clients {
     pub(super) deps: GatewayDeps,
     pub(super) connections: Connections,
     /// The leader, as clients are told.
     pub(super) leadership: Leadership,
-    /// Up to date only while this node leads.
+    /// The revoked keys of clients. Up to date only while this node leads.
     pub(super) revoked: RevokedKeys,
 }
 
 impl Clients {
-    /// Returns the name of the client that uses a connection, if it has one.
+    /// Returns the name of the client that uses a connection, if it has one. If another node forwards requests over the
+    /// connection, this is the client for which that node acts.
     pub(super) fn client_name(&self, id: ConnectionId) -> Option<String> {
         let connection = self.connections.get(id)?;
         match &connection.caller {
@@ -46,19 +47,22 @@ impl Clients {
         }
     }
 
+    /// Returns true if the client has a right, and its key is not revoked. An unauthenticated client has all rights.
     pub(super) fn has_right(&self, id: ConnectionId, right: fn(&Caller) -> bool) -> bool {
         let Some(connection) = self.connections.get(id) else { return false };
         !self.revoked.has_key_of(connection) && connection.caller.as_ref().is_none_or(right)
     }
 
-    /// Ends the request for a session that came with `nonce`. Returns the nonce for the answer, which
-    /// is that of the newest repetition.
+    /// Notes that a request to create or continue a session is no longer pending.
+    ///
+    /// Returns the nonce that the answer must repeat. That is `nonce`, the one of the request, unless the client has
+    /// sent the request again with a newer one.
     pub(super) fn opening_ended(&mut self, id: ConnectionId, nonce: Nonce) -> Nonce {
         let connection = self.connections.get_mut(id);
         connection.and_then(|connection| connection.opening.take()).unwrap_or(nonce)
     }
 
-    /// A request to close a session was refused or lost, so the client may repeat it.
+    /// Notes that a request to close a session is no longer pending, so the client may repeat it.
     pub(super) fn closing_ended(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.is_closing = false;
@@ -94,7 +98,8 @@ impl Clients {
         }
     }
 
-    /// Responds to a command, in a form that its client knows. `index` is the log entry that executed it.
+    /// Responds to a command, in a form that its client's revision of the protocol knows. `index` is the log entry that
+    /// executed it.
     pub(super) fn respond(
         &self,
         id: ConnectionId,
@@ -109,6 +114,7 @@ impl Clients {
             CommandId::InSession(request) => {
                 ServerMessage::CommandResponse { request, commit_index: index, outcome }
             }
+            // A command with an idempotency key is answered like a query. The index 0 means that it has not run.
             CommandId::Keyed(correlation) => {
                 let applied_index = index.unwrap_or(LogIndex(0));
                 ServerMessage::QueryResponse { correlation, applied_index, outcome }
@@ -151,19 +157,21 @@ impl Clients {
     pub(super) fn redirect_client(&self, id: ConnectionId, nonce: Nonce) {
         self.reject(id, nonce, RejectReason::NotLeader, String::new());
         let version = self.connections.get(id).and_then(|connection| connection.version);
-        // A leader without a majority may never hear of another one.
-        if version != Some(Version::V2) || self.leadership.is_leader {
+        // If this node still thinks that it leads, it has lost its majority, and may never hear of the new leader.
+        let can_wait_here = version == Some(Version::V2) && !self.leadership.is_leader;
+        if !can_wait_here {
             self.deps.client_socket.close(id);
         }
     }
 
-    /// Tells a client who leads and where the members are, without a request.
+    /// Tells a client the *topology*, without a request: who leads, and where the members are.
     pub(super) fn send_topology(&self, id: ConnectionId) {
         let Topology { leader, members } = self.topology();
         self.send(id, ServerMessage::TopologyChanged { leader, members });
     }
 
-    /// Answers a request for the topology, with which the client may also announce its revision.
+    /// Answers a request for the topology, with which the client may also announce its revision of the protocol
+    /// ([`negotiation`]).
     pub(super) fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
         if let Some(accepted) = negotiation::accept_revision(nonce)
             && let Some(connection) = self.connections.get_mut(id)
@@ -175,8 +183,8 @@ impl Clients {
         self.send(id, ServerMessage::Topology { nonce, leader, members });
     }
 
-    /// Tells a client that this connection no longer serves its session, and closes the connection.
-    /// A leader calls [`Leader::close_session`](crate::leader::Leader::close_session) instead.
+    /// Tells a client that this connection no longer serves its session, and closes the connection. Returns the session
+    /// that it served. A leader calls [`Leader::close_session`](crate::leader::Leader::close_session) instead.
     pub(super) fn close(
         &mut self,
         id: ConnectionId,
@@ -190,7 +198,7 @@ impl Clients {
         connection.binding.take()
     }
 
-    /// Closes the connections of all clients that have a session or wait for one.
+    /// Sends all clients that have a session, or wait for one, to `leader`, and closes their connections.
     pub(super) fn redirect_all(&mut self, leader: Option<Member>) {
         let connections = self.connections.iter();
         let clients = connections

@@ -25,8 +25,8 @@ pub(super) enum CommandId {
 #[derive(Debug)]
 pub(super) struct Connections {
     by_id: BTreeMap<ConnectionId, Connection>,
-    /// Pending commands of all connections. Those of closed connections count until they leave the
-    /// log.
+    /// *Pending* commands of all connections: those that are queued, or proposed and not applied yet. A proposed one
+    /// still counts after its connection has closed.
     commands: PendingUsage,
     queries: PendingUsage,
     /// Time of the next search for idle connections.
@@ -90,7 +90,7 @@ impl Connections {
         is_admitted
     }
 
-    /// Releases the quota of a command that is neither queued nor in the log any more.
+    /// Releases the quota of a command that is no longer pending.
     pub(super) fn command_done(&mut self, id: ConnectionId, bytes: usize) {
         self.commands.remove(bytes);
         if let Some(connection) = self.by_id.get_mut(&id) {
@@ -109,11 +109,10 @@ impl Connections {
 
     /// Counts a query as pending and returns true, unless a quota is used up.
     pub(super) fn admit_query(&mut self, id: ConnectionId, bytes: usize) -> bool {
-        let has_room = self.queries.has_room(bytes, PendingQuota::ALL_QUERIES);
-        let Some(connection) = self.by_id.get_mut(&id).filter(|_| has_room) else {
-            return false;
-        };
-        if !connection.queries.has_room(bytes, PendingQuota::CONNECTION) {
+        let Some(connection) = self.by_id.get_mut(&id) else { return false };
+        let has_room = self.queries.has_room(bytes, PendingQuota::ALL_QUERIES)
+            && connection.queries.has_room(bytes, PendingQuota::CONNECTION);
+        if !has_room {
             return false;
         }
         connection.queries.add(bytes);
@@ -129,7 +128,8 @@ impl Connections {
         }
     }
 
-    /// Returns connections that have been silent for long, and have no session. Searches only every few seconds.
+    /// Returns connections that have been silent for [`IDLE_TIME_MAX`], and have no session. Searches only every few
+    /// seconds.
     pub(super) fn idle(&mut self, now: Instant) -> Vec<ConnectionId> {
         if now < self.next_sweep {
             return Vec::new();
@@ -145,22 +145,23 @@ impl Connections {
 
 #[derive(Debug)]
 pub(super) struct Connection {
+    /// The client's address.
     pub(super) remote: String,
+    /// `None` if the client is not authenticated.
     pub(super) caller: Option<Caller>,
     /// Client for which a node of the cluster uses this connection.
     pub(super) acts_for: ActingFor,
-    /// Time of the last message, or of the connect.
+    /// Time of the last message, or at which the connection was opened.
     pub(super) heard_at: Instant,
-    /// `None` until the first message arrives.
+    /// The version of the protocol: 2, or 1 for older clients. `None` until the first message arrives.
     pub(super) version: Option<Version>,
     /// The additions to version 2 that the client knows.
     pub(super) revision: Revision,
     pub(super) binding: Option<SessionBinding>,
-    /// Nonce of the newest request for a session, until the client has the answer.
+    /// Set while a request to create or continue a session is pending. It is the nonce that the answer must repeat.
     pub(super) opening: Option<Nonce>,
     /// The client has asked to close its session.
     pub(super) is_closing: bool,
-    /// Commands that are queued or in the log.
     commands: PendingUsage,
     queries: PendingUsage,
     /// The first command that was refused. Version 2 keeps commands in order, so later ones are
@@ -206,21 +207,23 @@ impl Connection {
         self.binding.is_none() && self.opening.is_none() && self.heard_at <= since
     }
 
-    /// The client has the outcome of every command before `lowest_pending`, and repeats none of
-    /// them.
+    /// Notes that the client has the outcome of every command before `lowest_pending`. It will repeat none of them, so
+    /// a refused one among them no longer blocks later commands.
     pub(super) fn has_outcomes_before(&mut self, lowest_pending: RequestId) {
         self.refused_from = self.refused_from.filter(|first| *first >= lowest_pending);
     }
 
-    /// After a refusal, a version-2 client must repeat the command before it sends later ones.
+    /// Counts a command as pending and returns true, unless it exceeds `quota`, or must wait for `refused_from`.
     fn admit_command(&mut self, command: CommandId, bytes: usize, quota: PendingQuota) -> bool {
         let has_room = self.commands.has_room(bytes, quota);
         if let CommandId::InSession(request) = command {
             let is_ordered = self.version == Some(Version::V2);
-            if is_ordered && self.refused_from.is_some_and(|first| request > first) {
+            let follows_a_refusal = self.refused_from.is_some_and(|first| request > first);
+            if is_ordered && follows_a_refusal {
                 return false;
             }
             if has_room {
+                // The client has gone back to the refused command, if there was one.
                 self.refused_from = None;
             } else if is_ordered {
                 self.refuse_from(request);
@@ -282,7 +285,8 @@ mod tests {
     use super::*;
 
     const ID: ConnectionId = ConnectionId::Socket(1);
-    const ALL: usize = PendingQuota::CONNECTION.bytes;
+    /// A command of this size uses up the quota of its connection.
+    const WHOLE_QUOTA: usize = PendingQuota::CONNECTION.bytes;
 
     fn connections(version: Version) -> Connections {
         let now = quorate_runtime::drive::Driver::simulation(0, 0).now();
@@ -295,9 +299,9 @@ mod tests {
     #[test]
     fn later_commands_wait_for_the_refused_one() {
         let mut connections = connections(Version::V2);
-        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), ALL));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), WHOLE_QUOTA));
         assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
-        connections.command_done(ID, ALL);
+        connections.command_done(ID, WHOLE_QUOTA);
         assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
@@ -306,9 +310,9 @@ mod tests {
     #[test]
     fn version_1_commands_need_no_order() {
         let mut connections = connections(Version::V1);
-        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), ALL));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), WHOLE_QUOTA));
         assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
-        connections.command_done(ID, ALL);
+        connections.command_done(ID, WHOLE_QUOTA);
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
     }
 

@@ -1,7 +1,7 @@
 //! Converts between the JSON of clients and the payloads of the module. The module does the work.
 //!
-//! A usual conversion takes less time than handing it to a thread. So it runs in the calling task, with little fuel.
-//! Only if that is not enough does it run again on a thread.
+//! A usual conversion takes less time than handing it to a thread. So it runs in the calling task, with little fuel (a
+//! budget of instructions). Only if that is not enough does it run again on a thread.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 
 use crate::module_queries::DEADLINE_TICKS;
 
-/// Conversions that run on threads at the same time. Further ones wait.
+/// Maximum number of conversions that run on threads at the same time. Further ones wait.
 const THREADS_MAX: usize = 4;
 
 /// Errors of converting a payload to JSON or back.
@@ -80,7 +80,7 @@ impl Converter {
         Ok(active)
     }
 
-    /// Returns true if the active module is known not to have this export. It is known after a conversion.
+    /// Returns true if the active module is loaded, and does not have this export. A conversion loads the module.
     pub fn lacks_export(&self, view: &AppliedView, export: Export) -> bool {
         self.active_module(view)
             .is_ok_and(|active| self.engine.lacks_export(active.module.hash, export))
@@ -110,7 +110,8 @@ impl Converter {
         index: Option<u64>,
     ) -> Result<String, ConversionError> {
         let active = self.active_module(view)?;
-        let module = match index.filter(|index| *index < active.module.index) {
+        let index_before_activation = index.filter(|index| *index < active.module.index);
+        let module = match index_before_activation {
             Some(index) => module_at(&**view, index)?,
             None => {
                 if active.module.manifest.codec == "json"
@@ -157,11 +158,12 @@ impl Converter {
         module: ModuleHash,
         conversion: Conversion,
     ) -> Result<Result<ModuleReturn, Trap>, ConversionError> {
-        let thread = Arc::clone(&self.threads).acquire_owned().await;
+        let permit = Arc::clone(&self.threads).acquire_owned().await;
         let engine = Arc::clone(&self.engine);
         let view = Arc::clone(view);
         let run = move || {
-            let _thread = thread;
+            // The thread holds the permit until it is done, even if the caller stops waiting.
+            let _permit = permit;
             if !engine.is_loaded(module) {
                 query::load_module(&*view, &*engine, module)?;
             }
@@ -175,7 +177,8 @@ impl Converter {
     }
 }
 
-/// Returns a result of a module with the codec `json`, which needs no conversion.
+/// Returns the payload itself if it is a response or an answer, and is valid JSON. Call this only for a module with the
+/// codec `json`, whose results need no conversion.
 fn result_as_json(kind: PayloadKind, payload: &[u8]) -> Option<&str> {
     if !matches!(kind, PayloadKind::Response | PayloadKind::Answer) {
         return None;
@@ -192,6 +195,7 @@ fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, ConversionE
     let module =
         stored_modules::active_module_at(&activations, index).ok_or_else(|| forgotten.clone())?;
     match stored_modules::module(view, module)? {
+        // All chunks of the code are stored.
         Some(record) if record.present == record.total => Ok(module),
         _ => Err(forgotten),
     }

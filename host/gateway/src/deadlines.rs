@@ -1,7 +1,8 @@
 //! The work that the gateway does at each tick of its clock.
 //!
-//! Every node closes idle connections, announces changes of the topology, and looks at the free disk space. The leader
-//! also expires sessions and idempotency keys, fires the timers of the module, and resends unacknowledged requests.
+//! Every node closes idle connections, tells clients about changes of the leader or the members, and looks at the free
+//! disk space. The leader also expires sessions and idempotency keys, fires the timers of the module, and resends the
+//! module's requests that clients have not acknowledged.
 
 use std::time::Duration;
 
@@ -27,8 +28,10 @@ impl Gateway {
             self.deps.client_socket.close(id);
         }
         self.announce_topology();
+        // The data must not grow if this disk is nearly full, or if no quorum has room.
         self.lacks_space =
             self.deps.reserve.is_low() || self.deps.consensus.lacks_quorum_with_room();
+        // With very little room, propose only one operation at a time.
         self.batcher.is_serial = self.deps.reserve.is_tight();
         if let Some(mut leader) = self.leader() {
             leader.tick(now, late);
@@ -55,18 +58,21 @@ impl Gateway {
 impl Leader<'_> {
     /// `late` is the delay of this tick, for example because the process was paused.
     fn tick(&mut self, now: Instant, late: Duration) {
-        // Time counts against sessions only while this node could hear their clients. Without a
-        // quorum it takes no keep-alives.
+        // A session must not expire because this node could not take its keep-alives.
         if !self.hears_quorum() {
+            // Without a quorum, the leader ignores keep-alives. None of the time since the last tick counts.
             self.state.sessions.postpone(TICK + late);
         } else if late > TICK {
+            // The node has stalled. The time of the stall does not count.
             self.state.sessions.postpone(late);
         }
+        // The replicated time follows the wall clocks of a quorum.
         self.state.clock.adjust(now, self.deps.quorum_clocks_us());
         if self.batcher.has_internal_room()
             && !self.state.is_confirming_expiry
             && self.state.sessions.has_overdue(now)
         {
+            // A deposed leader must not expire sessions. So a ReadIndex comes first, and then `expire_sessions`.
             self.state.is_confirming_expiry = true;
             self.reads.push(PendingRead::Expiry);
         }
@@ -85,6 +91,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Proposes an operation for each timer of the module that is due.
     pub(super) fn fire_timers(&mut self) {
         let now = self.deps.driver.now();
         let now_us = self.state.clock.now_us(now);

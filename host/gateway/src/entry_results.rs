@@ -1,4 +1,7 @@
 //! Results of log entries, on their way back to the clients.
+//!
+//! Each operation of an entry has a [`Requester`], who waits for its result. [`Leader`] handles the results while this
+//! node still leads in the entry's term. Otherwise [`Clients`] does what is possible without the leader's state.
 
 use std::time::Duration;
 
@@ -21,7 +24,10 @@ use super::connections::{CommandId, SessionBinding};
 use super::handle::{CloseRefused, ProposalRefused, Proposed, send_reply};
 use super::leader::Leader;
 
-/// An entry that this node proposed, and that was applied or lost.
+/// Longest text of the module that goes into the rejection of a session, in characters.
+const REJECTION_CHARS_MAX: usize = 256;
+
+/// An entry that this node has proposed, and that was either applied, or refused or discarded by Raft.
 pub(super) struct CompletedEntry {
     pub(super) term: u64,
     pub(super) submitted_at: Instant,
@@ -42,7 +48,8 @@ impl Gateway {
                 self.deps.metrics.proposals_failed.inc()
             }
         };
-        // If this node leads again in a later term, it has loaded its state after this entry.
+        // Update the leader's state only in the entry's own term. In a later term, this node has loaded that state anew
+        // from the data, which already includes this entry.
         match (&result, self.leader_in(term)) {
             (Ok(entry), Some(mut leader)) => leader.entry_applied(requesters, &entry.applied),
             (Ok(AppliedEntry { applied, .. }), None) => {
@@ -59,9 +66,9 @@ impl Gateway {
         }
         if let Ok(AppliedEntry { began, ended, .. }) = result {
             let metrics = &self.deps.metrics;
-            let queued = self.deps.driver.now().saturating_duration_since(ended);
+            let since_applied = self.deps.driver.now().saturating_duration_since(ended);
             metrics.stage(Stage::Commit, began.saturating_duration_since(submitted_at));
-            metrics.stage(Stage::Response, queued);
+            metrics.stage(Stage::Response, since_applied);
         }
     }
 }
@@ -84,7 +91,8 @@ impl Clients {
                 self.connections.command_done(connection, bytes);
                 self.command_completed(connection, command, result);
             }
-            // Clients were redirected at the end of that term, and ask again.
+            // The other results are of no use without the leader's state. The clients were redirected when the entry's
+            // term ended, and ask the new leader again.
             requester => self.refuse(requester, &ProposeError::NotLeader),
         }
     }
@@ -153,6 +161,7 @@ impl Clients {
 impl Leader<'_> {
     fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
         if requesters.iter().any(|requester| matches!(requester, Requester::Command { .. })) {
+            // The module's background work slows down while there are commands (`background_pace.rs`).
             self.state.timers.background.has_commands = true;
         }
         for (requester, result) in requesters.into_iter().zip(&applied.results) {
@@ -169,9 +178,10 @@ impl Leader<'_> {
     fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
             Requester::AdminClose { session, reply } => {
-                // The event that the session has ended comes later, with the same entry.
+                // Leave a mark for `session_ended`, which runs after all results of this entry.
                 let closed = close_result(result);
-                if let Some(live) = self.state.sessions.get_mut(session).filter(|_| closed.is_ok())
+                if closed.is_ok()
+                    && let Some(live) = self.state.sessions.get_mut(session)
                 {
                     live.is_closed_by_administrator = true;
                 }
@@ -187,8 +197,8 @@ impl Leader<'_> {
             Requester::Acknowledgement { session } => self.acknowledged(session, result),
             // If the session has ended, an event of this entry closes its connection.
             Requester::CloseSession { connection } => self.clients.closing_ended(connection),
-            // An expired session is removed by an event of its entry. Any other session goes on, or is
-            // proposed again at the next tick.
+            // If the session has expired, an event of this entry removes it. If not, it goes on, and its expiry is
+            // proposed again once it is overdue.
             Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
             Requester::Timer { due_us, name } => {
                 self.state.timers.completed(due_us, name, self.deps.driver.now())
@@ -197,11 +207,12 @@ impl Leader<'_> {
         }
     }
 
-    /// Does what [`Clients::refuse`] does, and lets this leader propose the operation again.
+    /// Like [`Clients::refuse`], but for a node that still leads. It also forgets that an acknowledgement, an expiry or
+    /// a timer was proposed, so that it can be proposed again.
     fn refuse(&mut self, requester: Requester, error: &ProposeError) {
         let may_take_effect = *error == ProposeError::Discarded;
         match requester {
-            // No quorum has confirmed lately that this node leads.
+            // Raft refused the entry, because no quorum has recently confirmed this leader. The client may try again.
             Requester::Command { connection, command, bytes, .. } if !may_take_effect => {
                 self.clients.connections.command_done(connection, bytes);
                 self.clients.refuse_command(connection, command, OVERLOADED);
@@ -224,6 +235,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Answers a request to create a session, which may have been rejected.
     fn session_created(
         &mut self,
         id: ConnectionId,
@@ -235,7 +247,7 @@ impl Leader<'_> {
         match result {
             OperationResult::Created { session, generation, timeout_ms } => {
                 let (session, generation, timeout_ms) = (*session, *generation, *timeout_ms);
-                // A later generation means that the creation key had created the session before.
+                // A later generation means that the client has repeated its request, and gets the existing session.
                 if generation == Generation(1) {
                     self.deps.metrics.sessions_created.inc();
                 }
@@ -252,7 +264,7 @@ impl Leader<'_> {
             OperationResult::Rejected(response) => {
                 let message = match response {
                     Response::ApplicationError { payload, .. } => {
-                        String::from_utf8_lossy(payload).chars().take(256).collect()
+                        String::from_utf8_lossy(payload).chars().take(REJECTION_CHARS_MAX).collect()
                     }
                     _ => "the module refused the session".to_owned(),
                 };
@@ -296,6 +308,7 @@ impl Leader<'_> {
         self.session_opened(id, session, continued);
     }
 
+    /// Sends a client the confirmation of its session, the members of the cluster, and the requests of the module.
     fn session_opened(&mut self, id: ConnectionId, session: SessionId, message: ServerMessage) {
         self.clients.send(id, message);
         self.clients.send_topology(id);
@@ -308,19 +321,26 @@ impl Leader<'_> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let now = self.deps.driver.now();
         let connection = self.clients.connections.get_mut(id);
+        // The client may have disconnected while its operation was in the log.
         let bound_to = if connection.is_some() { Some(id) } else { None };
-        let earlier = self.state.sessions.bind(session, generation, timeout, bound_to, now);
-        if let Some(other) = connection.and_then(|connection| connection.binding.replace(binding))
-            && other.session != session
-        {
-            // A connection serves one session. The other one goes on without a connection.
-            self.state.sessions.unbind(other.session, id);
+        let old_connection = self.state.sessions.bind(session, generation, timeout, bound_to, now);
+        if let Some(connection) = connection {
+            let old_binding = connection.binding.replace(binding);
+            if let Some(old_binding) = old_binding
+                && old_binding.session != session
+            {
+                // A connection serves one session. Its old session continues without a connection.
+                self.state.sessions.unbind(old_binding.session, id);
+            }
         }
-        if let Some(earlier) = earlier.filter(|earlier| *earlier != id) {
-            self.close_session(earlier, SessionCloseReason::Superseded, None);
+        if let Some(old_connection) = old_connection
+            && old_connection != id
+        {
+            self.close_session(old_connection, SessionCloseReason::Superseded, None);
         }
     }
 
+    /// Handles the applied acknowledgement of requests that the module has sent to a client. More can be sent now.
     fn acknowledged(&mut self, session: SessionId, result: &OperationResult) {
         let OperationResult::Acknowledged { up_to } = result else {
             return self.state.sessions.acknowledgement_lost(session);
@@ -331,7 +351,7 @@ impl Leader<'_> {
         self.send_requests(session);
     }
 
-    /// Handles effects of an entry on others than its requesters.
+    /// Handles the effects of an entry that concern others besides its requesters.
     fn handle_apply_event(&mut self, event: ApplyEvent) {
         match event {
             ApplyEvent::RequestsQueued(session) => self.send_requests(session),
@@ -403,7 +423,7 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         }
         Refusal::NotReady => Outcome::NoModule,
         Refusal::Migrating => Outcome::Migrating,
-        // The client must not repeat this command: it would stop every node again.
+        // An operator had this command skipped, because it stopped every node. The client must not repeat it.
         Refusal::Skipped => Outcome::Trapped { code: Trap::Skipped as u8 },
         Refusal::Overloaded | Refusal::TooManySessions | Refusal::Superseded => OVERLOADED,
     };

@@ -28,7 +28,7 @@ use crate::module_queries::DEADLINE_TICKS;
 
 /// The label of all payloads that call no function of the schema.
 const OTHER: &str = "(other)";
-/// Interval at which the node looks for a change of the active module.
+/// Interval at which the node checks for a change of the active module.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cheap to clone.
@@ -73,9 +73,10 @@ impl FunctionMetrics {
         Self(Arc::new(Shared { engine, driver, metrics, modules: RwLock::default() }))
     }
 
-    /// Creates the series of the active module, and removes all others. Never returns.
+    /// Keeps creating the series of the active module, and removing all others. Never returns.
     ///
-    /// Prometheus misses the first event of a counter unless it has seen the counter at zero.
+    /// Creating a series at its first call would be too late: Prometheus counts an increase only if it has seen the
+    /// counter before, at zero.
     pub async fn follow_active_module(self, state: StateStore) {
         loop {
             if let Some(active) = self.remove_inactive(&state)
@@ -118,8 +119,8 @@ impl FunctionMetrics {
 
     /// Like [`Self::load`], but does not block the calling task.
     async fn load_on_thread(&self, state: &StateStore, module: ModuleHash) -> Arc<ModuleSeries> {
-        if let Some(known) = self.known(module) {
-            return known;
+        if let Some(series) = self.cached(module) {
+            return series;
         }
         let this = self.clone();
         let view = state.view();
@@ -130,16 +131,16 @@ impl FunctionMetrics {
     ///
     /// If they cannot be read, all calls count as [`OTHER`], and the next call of this method tries again.
     pub(crate) fn load(&self, view: &dyn StateView, module: ModuleHash) -> Arc<ModuleSeries> {
-        if let Some(known) = self.known(module) {
-            return known;
+        if let Some(series) = self.cached(module) {
+            return series;
         }
         let names = self.read_names(view, module).inspect_err(|error| {
             tracing::debug!(%error, %module, "the names of the functions are not known yet");
         });
         let has_names = names.is_ok();
         let ModuleNames { commands, queries } = names.unwrap_or_default();
-        // Lock before creating the series. Otherwise `remove_inactive` could remove one that an earlier module also
-        // has, before this module is in the list.
+        // Modules that have a function of the same name share its series. So hold the lock from creating the series
+        // until this module is in the list. In between, `remove_inactive` could take a shared series for unused.
         let mut modules = self.0.modules.write();
         let series = Arc::new(ModuleSeries {
             module,
@@ -153,13 +154,14 @@ impl FunctionMetrics {
         series
     }
 
-    fn known(&self, module: ModuleHash) -> Option<Arc<ModuleSeries>> {
+    fn cached(&self, module: ModuleHash) -> Option<Arc<ModuleSeries>> {
         self.0.modules.read().iter().find(|known| known.module == module).cloned()
     }
 
     /// Reads the names of the functions from the schema. Fails unless `module` is active in `view`. Blocks.
     ///
-    /// To recognise a function by its payload, [`FunctionNames`] may ask the module to encode examples.
+    /// Payloads need not be JSON. To learn which bytes stand for which function, [`FunctionNames`] may ask the module
+    /// to encode examples.
     fn read_names(
         &self,
         view: &dyn StateView,
@@ -195,7 +197,8 @@ impl FunctionMetrics {
     /// Removes the series of earlier modules, and returns the active module. A function that the active module also
     /// has keeps its counts.
     fn remove_inactive(&self, state: &StateStore) -> Option<ModuleHash> {
-        // Lock first: the list must have no module that is newer than the view.
+        // Lock before taking the view. Otherwise a newer module could join the list in between, and would be removed
+        // as inactive.
         let mut modules = self.0.modules.write();
         let active = query::active_module(&*state.view()).ok().flatten()?.hash;
         let Some(of_active) = modules.iter().find(|known| known.module == active).cloned() else {
@@ -219,6 +222,7 @@ impl ModuleSeries {
         self.driver.now()
     }
 
+    /// Counts a query that has just ended, unless it was refused before the module ran.
     pub(crate) fn count_query(&self, payload: &[u8], outcome: &Outcome, began: Instant) {
         let outcome = match outcome {
             Outcome::Success { .. } => CallOutcome::Success,

@@ -1,4 +1,5 @@
-//! The interface of the gateway for the rest of the node.
+//! The interface through which the rest of the node, mainly the admin API, talks to the gateway: the task that serves
+//! clients and proposes their commands.
 
 use std::time::Duration;
 
@@ -37,14 +38,15 @@ pub(super) enum AdminRequest {
         operation: Box<Operation>,
         reply: ProposalReply,
     },
-    /// Stops all proposals. `hold.rs` explains this request and the next two.
+    /// Begins a *hold*, which stops all proposals. `hold.rs` explains this request and the next two.
     Hold {
         reply: HoldReply,
     },
+    /// Ends the hold with this number.
     Release {
         hold: u64,
     },
-    /// Releases the hold, and proposes the operation before all that have waited.
+    /// Ends the hold, and proposes `operation` ahead of the operations that were queued during the hold.
     ProposeFirst {
         hold: u64,
         operation: Box<Operation>,
@@ -59,7 +61,7 @@ pub(super) enum SessionFilter {
 
 pub(super) type CloseReply = oneshot::Sender<Result<(), CloseRefused>>;
 pub(super) type ProposalReply = oneshot::Sender<Result<Proposed, ProposalRefused>>;
-/// Receives the number of the hold, once the hold is confirmed.
+/// Receives the number of the hold, once all entries that were proposed before it are applied.
 pub(super) type HoldReply = oneshot::Sender<Result<u64, ProposalRefused>>;
 
 /// A guard from [`GatewayHandle::hold`]. While it exists, the leader proposes nothing, so the data does not change,
@@ -74,7 +76,8 @@ impl ProposalHold {
     /// Ends the hold with a proposal. Like [`GatewayHandle::propose`], but the operation is the next one in the log.
     ///
     /// # Errors
-    /// Also [`ProposalRefused::Busy`] if the hold has ended, because it took too long or the leader changed.
+    /// As [`GatewayHandle::propose`], and [`ProposalRefused::Busy`] if the hold has ended, because it took too long or
+    /// the leader changed.
     pub async fn propose(self, operation: Operation) -> Result<Proposed, ProposalRefused> {
         let operation = Box::new(operation);
         let request = |reply| AdminRequest::ProposeFirst { hold: self.number, operation, reply };
@@ -148,7 +151,7 @@ pub struct InFlight {
     pub commands: usize,
     /// Queries that are not answered.
     pub queries: usize,
-    /// Requests to the client that are sent and not acknowledged.
+    /// Requests from the module to the client that are sent and not acknowledged.
     pub requests: usize,
 }
 
@@ -238,7 +241,7 @@ impl std::fmt::Debug for AdminRequests {
     }
 }
 
-/// Replies to a request of the rest of the node. Its sender may have stopped waiting.
+/// Replies to a request of the rest of the node. It is not an error if the sender has stopped waiting.
 pub(super) fn send_reply<T>(reply: oneshot::Sender<T>, response: T) {
     let _ = reply.send(response);
 }

@@ -32,7 +32,7 @@ pub(super) struct KeyedCommand {
     pub(super) fingerprint: [u8; 16],
     /// The hash of the module for which the payload was encoded.
     pub(super) module: [u8; 32],
-    /// Only a numbered command has a position in a sequence.
+    /// Set if the client numbers its commands, so that they run in order. These commands form its *sequence*.
     pub(super) position: Option<SequencePosition>,
     pub(super) sender: KeyedSender,
     pub(super) payload: Vec<u8>,
@@ -107,7 +107,8 @@ impl Leader<'_> {
         Ok(operation)
     }
 
-    /// Returns true if the cluster has at least this core level. Levels never fall, so the last known one is cached.
+    /// Returns true if the cluster has at least this core level, the version of the replicated behaviour. Levels never
+    /// fall, so the last known one is cached.
     fn has_level(&mut self, needed: u32) -> bool {
         if self.state.known_level < needed
             && let Ok(levels) = query::levels(&*self.deps.state.view())
@@ -150,8 +151,8 @@ impl Leader<'_> {
     }
 }
 
-/// Advances the [key clock](quorate_core::idempotency), by which idempotency keys age, once a minute while any are
-/// stored.
+/// Advances the [key clock](quorate_core::idempotency), by which idempotency keys age. It does so once a minute, while
+/// any keys are stored.
 ///
 /// A new leader begins a new minute, and a late minute counts only once. So at least a minute passes between
 /// two steps of the key clock, whichever leaders propose them.

@@ -15,7 +15,7 @@ use super::leader_state::LeaderState;
 use super::reads::Reads;
 use super::reserved::WORKER_CAPABILITY;
 
-/// Time in which a worker that has closed its connection must open another one.
+/// Time in which a *worker*, a client that runs jobs for the module, must reconnect after it has closed its connection.
 const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
 /// Borrows the parts of the gateway that a leader needs.
@@ -35,8 +35,7 @@ impl Leader<'_> {
         self.deps.consensus.is_quorum_fresh(self.deps.options.quorum_age_max)
     }
 
-    /// Sends requests of the module from the outbox of a session, as many as its client may have in
-    /// flight.
+    /// Sends the module's queued requests to the client of a session, up to the limit of unacknowledged ones.
     pub(super) fn send_requests(&mut self, session: SessionId) {
         let Some(connection) = self.state.sessions.ready_for_requests(session) else {
             return;
@@ -76,7 +75,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Closes a connection. Its session goes on without one.
+    /// Tells the client `reason` and closes its connection. The session itself continues, without a connection.
+    /// `leader` is the node to which the client should turn.
     pub(super) fn close_session(
         &mut self,
         id: ConnectionId,

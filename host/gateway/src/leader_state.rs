@@ -15,7 +15,7 @@ use super::keyed_commands::KeyExpiry;
 use super::replicated_clock::ReplicatedClock;
 use super::sessions::Sessions;
 
-/// Requests per second for sessions that this leader does not know, or with a wrong secret. Further
+/// Maximum number of requests per second for sessions that this leader does not know, or with a wrong secret. Further
 /// clients are told to try again later.
 const UNKNOWN_SESSIONS_PER_SECOND: u64 = 1000;
 
@@ -26,10 +26,11 @@ pub(super) struct LeaderState {
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
     pub(super) key_expiry: KeyExpiry,
-    /// The cluster has at least this core level.
+    /// The cluster has at least this core level, the version of the replicated behaviour. 0 until it is first read.
     pub(super) known_level: u32,
-    /// A quorum is asked whether this node still leads, before sessions expire.
+    /// True while a ReadIndex runs, which must confirm this leader before sessions expire.
     pub(super) is_confirming_expiry: bool,
+    /// Enforces [`UNKNOWN_SESSIONS_PER_SECOND`].
     pub(super) unknown_sessions: RateLimit,
 }
 
@@ -74,9 +75,9 @@ impl LeaderState {
 /// Timers of the module. Times are microseconds of replicated time.
 #[derive(Debug)]
 pub(super) struct Timers {
-    /// No timer is due before this time.
+    /// No timer is due before this time. `None` if there are no timers.
     next_due_us: Option<u64>,
-    /// More timers were due than were proposed at a time. They do not wait for the next tick.
+    /// More timers were due than could be proposed at once. The rest follow after the next entry, before the next tick.
     pub(super) has_backlog: bool,
     /// Due time and name of timers that are proposed and not applied yet.
     firing: BTreeSet<(u64, Vec<u8>)>,
@@ -84,16 +85,18 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// The module has set a timer.
+    /// Notes that the module has set a timer.
     pub(super) fn set(&mut self, due_us: u64) {
-        self.next_due_us = Some(self.next_due_us.map_or(due_us, |next| next.min(due_us)));
+        let earliest = self.next_due_us.map_or(due_us, |next| next.min(due_us));
+        self.next_due_us = Some(earliest);
     }
 
     pub(super) fn are_due(&self, now_us: u64) -> bool {
         self.next_due_us.is_some_and(|due_us| due_us <= now_us)
     }
 
-    /// Returns at most `count` timers that must be proposed now. `has_space` is false if the data must not grow.
+    /// Returns at most `count` timers that are due, and marks them as firing. The caller must propose them, and later
+    /// call [`Self::completed`] for each. `has_space` is false if the data must not grow.
     pub(super) fn start_firing(
         &mut self,
         state: &dyn StateView,
@@ -107,9 +110,10 @@ impl Timers {
             self.has_backlog = false;
             return Ok(Vec::new());
         }
-        let count = count + self.firing.len();
-        let mut due = query::due_timers(state, now_us, count)?;
-        self.has_backlog = due.len() == count;
+        // A proposed timer stays in the state until it is applied. Such timers are read again, so allow for them.
+        let read_max = count + self.firing.len();
+        let mut due = query::due_timers(state, now_us, read_max)?;
+        self.has_backlog = due.len() == read_max;
         self.next_due_us = query::next_timer(state)?;
         // A step of background work must also wait for disk space, and for the pause after the previous step.
         due.retain(|timer| {
@@ -119,17 +123,18 @@ impl Timers {
                 true
             }
         });
-        // Leave out the timers that are already proposed, and note the others.
+        // Mark the timers as firing. `insert` returns false for one that is already proposed, which is left out.
         due.retain(|timer| self.firing.insert((timer.due_us, timer.name.clone())));
         Ok(due)
     }
 
-    /// A proposed timer was applied, or is lost. The next tick looks up which timers are due now.
+    /// Notes that a proposed timer was applied, or that its proposal has failed.
     pub(super) fn completed(&mut self, due_us: u64, name: Vec<u8>, now: Instant) {
         if is_background(&name) {
             self.background.step_ended(now);
         }
         self.firing.remove(&(due_us, name));
+        // Makes the next tick look up which timers are due.
         self.next_due_us = Some(0);
     }
 }

@@ -90,15 +90,18 @@ use takeover::Takeover;
 use topology::Topology;
 use waiting_queries::WaitingQueries;
 
-/// Events of clients that are handled before anything else gets its turn.
+/// Maximum number of client events that are handled in a row, before other work can run.
 const EVENTS_PER_TURN: usize = 256;
 /// For the metrics, the gateway measures the time of one message out of this many.
 const MEASURED_INTERVAL: u64 = 16;
+/// Capacity of the queue from [`GatewayHandle`] to the gateway.
+const ADMIN_REQUESTS_MAX: usize = 16;
 
 /// Settings of this node for its clients.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Serve clients of version 1 (zio-raft's), which have no secret.
+    /// Serve clients of version 1 of the protocol, which is that of the Scala library zio-raft. Their sessions have no
+    /// secret.
     pub accepts_version_1: bool,
     /// Also lets a connection without a key speak for a user. Normally only a node may, and proves this with its key.
     /// The nodes of `quorate dev` have no keys.
@@ -134,8 +137,11 @@ pub struct GatewayDeps {
     pub queries: Queries,
     pub function_metrics: FunctionMetrics,
     pub client_socket: Arc<dyn ClientSocket>,
+    /// The limits and the first module of a new cluster.
     pub genesis: Arc<Genesis>,
+    /// Asks the members which feature levels they support.
     pub member_levels: Arc<dyn MemberLevels>,
+    /// Knows how full the disk is.
     pub reserve: Reserve,
     pub apply_status: Arc<ApplyStatus>,
     pub metrics: Arc<Metrics>,
@@ -143,6 +149,7 @@ pub struct GatewayDeps {
 }
 
 impl GatewayDeps {
+    /// Returns the wall clocks of a majority of the voters, or `None` if too few are known.
     fn quorum_clocks_us(&self) -> Option<Vec<u64>> {
         self.consensus.quorum_clocks_us(self.driver.wall_us())
     }
@@ -153,23 +160,29 @@ pub struct Gateway {
     role: Role,
     /// The last known leader, to count changes.
     last_leader: Option<u64>,
-    /// The topology that clients were told last.
+    /// The leader and the members, as clients were last told.
     announced: Topology,
     clients: Clients,
     batcher: Batcher,
+    /// Lets a deployment stop all proposals for a moment.
     holds: Holds,
     /// Proposed entries. They complete in the order of the log, so each client gets its responses
     /// in order.
     entries: FuturesOrdered<BoxFuture<'static, CompletedEntry>>,
+    /// Requests that wait for a ReadIndex.
     reads: Reads,
     queries: QueryScheduler,
+    /// Long polls: queries that are answered as soon as another entry is applied.
     waiting_queries: WaitingQueries,
-    /// At most one takeover runs. One of an earlier term is repeated when it has ended.
+    /// A *takeover* prepares a new leader to serve clients. At most one runs. If the term has changed by the time it
+    /// ends, it is repeated.
     takeover: FuturesUnordered<BoxFuture<'static, Takeover>>,
     /// See [`Leader::lacks_space`].
     lacks_space: bool,
+    /// The time of the next *tick*, which handles all that depends on time, such as timers and expiring sessions.
     next_tick: Instant,
     messages_received: u64,
+    /// Limits the warnings about refused messages.
     log_limit: RateLimit,
     is_serving: watch::Sender<bool>,
 }
@@ -189,10 +202,11 @@ enum Role {
 }
 
 impl Gateway {
+    /// Returns the gateway, a handle for the rest of the node, and the queue that [`Gateway::run`] reads for it.
     pub fn new(deps: GatewayDeps) -> (Self, GatewayHandle, AdminRequests) {
         let (serving, is_serving) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
-        let (sender, requests) = mpsc::channel(16);
+        let (sender, requests) = mpsc::channel(ADMIN_REQUESTS_MAX);
         let now = deps.driver.now();
         let gateway = Self {
             role: Role::Follower,
@@ -233,10 +247,8 @@ impl Gateway {
         let mut consistency = self.deps.apply_status.consistency_checks().status();
         self.leadership_changed();
         loop {
-            let wake_at = match self.background_pause_end() {
-                Some(pause_end) => pause_end.min(self.next_tick),
-                None => self.next_tick,
-            };
+            let wake_at = self.next_wake_time();
+            // An entry is ready, but cannot be proposed until the store has flushed.
             let waits_for_flush = self.batcher.is_ready() && self.deps.state.is_at_capacity();
             tokio::select! {
                 biased;
@@ -247,13 +259,15 @@ impl Gateway {
                     }
                     self.leadership_changed();
                 }
+                // A node must not serve as the leader if its data differs from that of the majority.
                 Ok(()) = consistency.changed() => self.leadership_changed(),
                 Some(entry) = self.entries.next() => self.entry_completed(entry),
                 Some(takeover) = self.takeover.next() => self.takeover_completed(takeover),
                 Some(round) = self.reads.next() => {
-                    // Handle messages first: a keep-alive that has arrived must prevent an expiry.
+                    // A completed ReadIndex lets overdue sessions expire. So first handle the keep-alives that have
+                    // arrived.
                     self.handle_events(&mut events);
-                    // If this process was paused, the tick first postpones the deadlines of sessions.
+                    // And if this process was paused, let the tick postpone the deadlines by that time.
                     if self.deps.driver.now() >= self.next_tick {
                         self.tick();
                     }
@@ -264,7 +278,7 @@ impl Gateway {
                         self.clients.connections.query_done(id, bytes);
                     }
                 }
-                // An administrator may want to close the sessions of clients that flood this node.
+                // This comes before the events, so that an administrator can close sessions that flood this node.
                 Some(request) = requests.recv() => self.handle_admin_request(request),
                 event = events.recv() => {
                     let Some(event) = event else { break };
@@ -290,6 +304,14 @@ impl Gateway {
         self.clients.redirect_all(self.clients.other_leader());
     }
 
+    /// Returns the time of the next tick, or of the next step of the module's background work if that is earlier.
+    fn next_wake_time(&self) -> Instant {
+        match self.background_pause_end() {
+            Some(pause_end) => pause_end.min(self.next_tick),
+            None => self.next_tick,
+        }
+    }
+
     /// Returns the parts that serve clients, if this node leads.
     fn leader(&mut self) -> Option<Leader<'_>> {
         let Self { role: Role::Leader(state), deps, clients, batcher, reads, .. } = self else {
@@ -298,6 +320,7 @@ impl Gateway {
         Some(Leader { deps, state, clients, batcher, reads, lacks_space: self.lacks_space })
     }
 
+    /// Like [`Self::leader`], but only if this node leads in `term`.
     fn leader_in(&mut self, term: u64) -> Option<Leader<'_>> {
         self.leader().filter(|leader| leader.state.term == term)
     }
@@ -319,11 +342,14 @@ impl Gateway {
             }
             ClientSocketEvent::Message { id, frame } => self.handle_and_measure(id, &frame),
             ClientSocketEvent::Disconnected { id } => {
+                // A worker that disconnects has probably died, and its jobs wait until its session has expired.
                 if let Some(mut leader) = self.leader() {
                     leader.expire_worker_soon(id);
                 }
                 self.disconnected(id);
             }
+            // The node that forwarded this connection has gone, but its client may be alive. So even the session of a
+            // worker keeps its full timeout.
             ClientSocketEvent::CarrierLost { id } => self.disconnected(id),
         }
     }

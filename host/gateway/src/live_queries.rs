@@ -1,9 +1,12 @@
 //! Live queries: the node runs a query again when a key that it has read changes (docs/call/live-queries.md).
 //!
 //! A subscription is a set of queries whose answers all belong to one log entry. It lives only in the memory of
-//! this node, which may be a follower. One task runs the queries of clients and users, in `rounds.rs`. A second
-//! task runs the queries of visitors, who have not signed in. Each subscription has a mailbox with its newest answers,
-//! so neither these tasks nor the apply thread wait for a subscriber.
+//! this node, which may be a follower.
+//!
+//! Subscriptions are divided into two *lanes*: one for clients and signed-in users, and one for visitors, who have not
+//! signed in. Each lane has a task that works in *rounds* (`rounds.rs`). A round takes the keys that have changed, and
+//! runs the queries that have read them. It puts the answers into the mailbox of each subscription, so it never waits
+//! for a subscriber.
 //!
 //! A third task regularly *confirms* with a ReadIndex that this node is up to date. Without that, a node that is cut
 //! off from the cluster would keep showing old answers as if nothing had changed.
@@ -40,6 +43,7 @@ type Hash = [u8; 32];
 
 /// Interval at which a node with subscriptions checks that it has the leader's data.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
+/// Backoff after a failed confirmation.
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(250);
 /// A node counts as cut off after this time without a confirmation. An election takes less.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(8);
@@ -68,34 +72,38 @@ pub struct LiveQueries {
 
 #[derive(Debug)]
 struct Shared {
-    last_id: AtomicU64,
+    next_id: AtomicU64,
     subscriptions: AtomicUsize,
-    /// The log index of the last round, by [`Lane`]. The answers of all current subscriptions are valid at this entry.
+    /// The log index of the last round, by [`Lane`]. The answers of each subscription that is [`Progress::Current`] are
+    /// valid at this entry.
     index: [AtomicU64; 2],
     memory: MemoryBudget,
-    /// Counts the calls of [`LiveQueries::catch_up`].
-    asked: watch::Sender<u64>,
+    /// Counts the calls of [`LiveQueries::catch_up`]. Each call wakes the confirming task.
+    catch_up_calls: watch::Sender<u64>,
     confirmed: watch::Sender<Confirmation>,
 }
 
-/// The last time that this node had all acknowledged commands.
+/// The last successful ReadIndex. This node has all commands that were acknowledged before it `began`.
 #[derive(Debug, Clone, Copy)]
 struct Confirmation {
     /// Number of calls of [`LiveQueries::catch_up`] that came before the confirmation began.
-    asked: u64,
+    calls_covered: u64,
     began: Instant,
 }
 
 impl LiveQueries {
-    /// Also returns the task, which the caller must run.
+    /// Also returns a future that runs the tasks of both lanes and the confirming task. The caller must run it.
     pub fn new(deps: LiveQueryDeps, catch_up: CatchUp) -> (Self, BoxFuture<'static, ()>) {
         let shared = Arc::new(Shared {
-            last_id: AtomicU64::new(0),
+            next_id: AtomicU64::new(0),
             subscriptions: AtomicUsize::new(0),
             index: Default::default(),
             memory: MemoryBudget::default(),
-            asked: watch::Sender::new(0),
-            confirmed: watch::Sender::new(Confirmation { asked: 0, began: deps.driver.now() }),
+            catch_up_calls: watch::Sender::new(0),
+            confirmed: watch::Sender::new(Confirmation {
+                calls_covered: 0,
+                began: deps.driver.now(),
+            }),
         });
         let deps = Arc::new(deps);
         let (to_clients_lane, messages) = mpsc::unbounded_channel();
@@ -105,24 +113,24 @@ impl LiveQueries {
         let visitors_lane =
             rounds::run(Arc::clone(&deps), Arc::clone(&shared), Lane::Visitors, messages);
         let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), catch_up);
-        let task = async {
+        let tasks = async {
             tokio::join!(clients_lane, visitors_lane, confirming);
         };
         let live_queries = Self { shared, messages: [to_clients_lane, to_visitors_lane] };
-        (live_queries, Box::pin(task))
+        (live_queries, Box::pin(tasks))
     }
 
     /// Waits until this node has applied every command that was acknowledged before the call. The first answers
-    /// of a later subscription are linearizable. Waits for ever without a majority. Cancel-safe.
+    /// of a later subscription are linearizable. Waits forever without a majority. Cancel-safe.
     pub async fn catch_up(&self) {
-        let mut number = 0;
-        self.shared.asked.send_modify(|asked| {
-            *asked += 1;
-            number = *asked;
+        let mut this_call = 0;
+        self.shared.catch_up_calls.send_modify(|calls| {
+            *calls += 1;
+            this_call = *calls;
         });
         let mut confirmed = self.shared.confirmed.subscribe();
         // The sender lives as long as `self`.
-        let _ = confirmed.wait_for(|confirmation| confirmation.asked >= number).await;
+        let _ = confirmed.wait_for(|confirmation| confirmation.calls_covered >= this_call).await;
     }
 
     /// Returns the time at which subscribers must give up on this node, unless the leader confirms it again.
@@ -130,7 +138,8 @@ impl LiveQueries {
         self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
     }
 
-    /// Reserves memory for the data of this number of queries. Returns `None` if there is no room.
+    /// Reserves `bytes` from a subscriber's `share` of the memory. Returns `None` if there is no room. `queries` is the
+    /// number of queries that need these bytes: each query gets a small amount even beyond the limits.
     pub fn reserve(&self, share: &Share, bytes: usize, queries: usize) -> Option<Reservation> {
         self.shared.memory.reserve(share, bytes, queries)
     }
@@ -143,7 +152,7 @@ impl LiveQueries {
         module: ModuleHash,
         payloads: Vec<(usize, Vec<u8>)>,
     ) -> Subscription {
-        let id = self.shared.last_id.fetch_add(1, Ordering::Relaxed);
+        let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
         self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::<Mailbox>::default();
         let lane = share.lane();
@@ -162,12 +171,12 @@ impl LiveQueries {
     }
 
     fn send(&self, lane: Lane, message: Message) {
-        // If the task has ended, the node is stopping.
+        // If the lane's task has ended, the node is stopping.
         let _ = self.messages[lane as usize].send(message);
     }
 }
 
-/// Returns a hash that equal subscriptions of visitors have in common. The task serves them as one.
+/// Returns a hash that equal subscriptions of visitors have in common. Their lane serves them as one.
 fn group_of(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
     let mut hasher = blake3::Hasher::new();
     for (number, payload) in payloads {
@@ -176,44 +185,45 @@ fn group_of(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
     hasher.update(&module.0).finalize().into()
 }
 
-/// Catches up for new subscribers, and regularly while there are any. All that wait share one confirmation.
-async fn confirm(shared: Arc<Shared>, driver: Driver, catch_up: CatchUp) {
-    let mut asking = shared.asked.subscribe();
+/// The confirming task. It runs a ReadIndex when a caller of [`LiveQueries::catch_up`] waits, and regularly while there
+/// are subscriptions. One ReadIndex serves all callers that came before it began.
+async fn confirm(shared: Arc<Shared>, driver: Driver, read_index: CatchUp) {
+    let mut catch_up_calls = shared.catch_up_calls.subscribe();
     loop {
-        let asked = *asking.borrow_and_update();
+        let calls = *catch_up_calls.borrow_and_update();
         let began = driver.now();
-        let has_waiting_callers = asked > shared.confirmed.borrow().asked;
+        let has_waiting_callers = calls > shared.confirmed.borrow().calls_covered;
         let has_subscriptions = shared.subscriptions.load(Ordering::Relaxed) > 0;
         if has_waiting_callers || has_subscriptions {
-            if !catch_up().await {
+            if !read_index().await {
                 driver.sleep(CONFIRM_BACKOFF).await;
                 continue;
             }
-            shared.confirmed.send_replace(Confirmation { asked, began });
+            shared.confirmed.send_replace(Confirmation { calls_covered: calls, began });
         }
         tokio::select! {
             biased;
-            _ = asking.changed() => {}
+            _ = catch_up_calls.changed() => {}
             () = driver.sleep(CONFIRM_INTERVAL) => {}
         }
     }
 }
 
-/// The answer to a query. Subscriptions with the same payload and sender share it.
+/// The answer to a query. Subscriptions with the same payload and [`Asker`] share it.
 #[derive(Debug)]
 pub struct Answer {
     /// A success, an application error or a trap.
     pub outcome: Outcome,
     /// The first subscriber that needs the JSON converts the outcome for all others.
     pub json: OnceCell<AnswerJson>,
-    /// `None` if there is no room for the answer.
+    /// The memory that the answer takes. `None` if there was no room, and then the answer is not sent.
     memory: Option<Reservation>,
 }
 
 /// An [`Answer`] as the HTTP API sends it.
 #[derive(Debug)]
 pub struct AnswerJson {
-    /// The JSON of a success, or else the JSON of the problem.
+    /// The JSON of a success, or else the JSON of the error.
     pub text: Result<String, String>,
     /// The hash of this JSON.
     pub hash: [u8; 16],
@@ -238,15 +248,15 @@ pub enum End {
     NoMemory,
 }
 
-/// Passes answers from the task to one subscription. A newer answer replaces one that the subscriber has not taken.
+/// Passes answers from a lane to one subscription. A newer answer replaces one that the subscriber has not taken.
 #[derive(Debug, Default)]
 struct Mailbox {
-    content: Mutex<Content>,
+    content: Mutex<MailboxContent>,
     filled: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Content {
+struct MailboxContent {
     update: Option<Update>,
     has_had_update: bool,
     end: Option<End>,
@@ -256,7 +266,7 @@ struct Content {
 /// A subscription begins as `New`. After that, it alternates between `Waiting` and `Current`.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// The task does not know the subscription yet.
+    /// The lane's task does not know the subscription yet.
     #[default]
     New,
     /// A query has waited for its run since this time.
@@ -265,7 +275,7 @@ enum Progress {
     Current,
 }
 
-/// Dropping it unsubscribes.
+/// The subscriber's end of a subscription. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Subscription {
     id: u64,
@@ -305,9 +315,11 @@ impl Subscription {
         }
     }
 
-    /// Returns an index up to which the answers of all updates so far are unchanged, if one is known.
+    /// Returns a log index at which the answers that the subscriber has taken are still valid. Returns `None` if newer
+    /// answers may follow: an update is in the mailbox, or a query has yet to run.
     pub fn unchanged_until(&self) -> Option<u64> {
-        // A round fills the mailboxes before it stores its index, so read them in the other order.
+        // A round updates the mailboxes before it stores its index. So read the index first: the mailbox is then at
+        // least as new.
         let index = self.live.shared.index[self.lane as usize].load(Ordering::Acquire);
         let content = self.mailbox.content.lock();
         let has_taken_all = content.progress == Progress::Current && content.update.is_none();

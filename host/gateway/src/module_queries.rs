@@ -25,7 +25,7 @@ use crate::description::Description;
 use crate::function_metrics::{FunctionMetrics, ModuleSeries};
 use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
 
-/// The node advances the epoch of the query engine at this interval.
+/// The node advances wasmtime's *epoch*, the clock for the deadlines of queries, at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
 /// A query or conversion that runs for this many epochs (2 s) is ended.
 pub(crate) const DEADLINE_TICKS: u64 = 20;
@@ -57,7 +57,7 @@ enum Recording {
     On,
 }
 
-/// Cheap to clone.
+/// Begins batches of queries, and keeps the sample of recent ones. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Queries {
     engine: Arc<Engine>,
@@ -75,7 +75,7 @@ impl Queries {
         Self { engine, failure, recent: Arc::default(), node: None, function_metrics: None }
     }
 
-    /// Answers [`DESCRIBE_QUERY`] for the cluster of this node.
+    /// Also answers [`DESCRIBE_QUERY`], a built-in query that describes the cluster and never reaches the module.
     #[must_use]
     pub fn describing(self, node: LocalNode) -> Self {
         Self { node: Some(node), ..self }
@@ -93,7 +93,7 @@ impl Queries {
     }
 
     fn remember(&self, payload: &[u8]) {
-        // The queries of relays and of the CLI would crowd out those of the application.
+        // Reserved queries come from Quorate's own tools, and would crowd out those of the application.
         if is_reserved_query(payload) {
             return;
         }
@@ -111,13 +111,14 @@ impl Queries {
     /// `time_us`. Blocks.
     pub fn over(&self, view: &Arc<dyn StateView>, index: u64, time_us: u64) -> QueryBatch<'_> {
         let instance = self.begin(view, index, time_us, Recording::Off);
-        QueryBatch { runner: self, instance, answered: 0 }
+        QueryBatch { queries: self, instance, answered: 0 }
     }
 
     /// Begins a batch whose queries record their reads, for [`QueryBatch::take_reads`]. Blocks.
     pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
+        // With the time 0, queries see the time of the last entry.
         let instance = self.begin(view, index, 0, Recording::On);
-        QueryBatch { runner: self, instance, answered: 0 }
+        QueryBatch { queries: self, instance, answered: 0 }
     }
 
     /// Finds the module that answers queries over `view`, and compiles it if necessary. Returns `None` if no module
@@ -135,8 +136,8 @@ impl Queries {
         Ok(Some(target))
     }
 
-    /// Stops the node, and returns the outcome for the query that has met the fault.
-    fn failed(&self, fault: Fault) -> Outcome {
+    /// Stops the node, and returns the outcome for the query that ran into the fault.
+    fn stop_node(&self, fault: Fault) -> Outcome {
         self.failure.set(fault);
         Outcome::Unknown
     }
@@ -150,72 +151,77 @@ impl Queries {
         recording: Recording,
     ) -> Result<QueryInstance<'_>, Outcome> {
         let target =
-            self.load_target(&**view, index, time_us).map_err(|fault| self.failed(fault))?;
+            self.load_target(&**view, index, time_us).map_err(|fault| self.stop_node(fault))?;
         let target = target.ok_or(Outcome::NoModule)?;
         let series =
             self.function_metrics.as_ref().map(|metrics| metrics.load(&**view, target.module));
-        let queries = self.engine.query_runner(target.module, &target.limits.module);
-        let queries = queries.map_err(|error| match error {
-            QueryError::Fault(fault) => self.failed(fault),
+        let runner = self.engine.query_runner(target.module, &target.limits.module);
+        let runner = runner.map_err(|error| match error {
+            QueryError::Fault(fault) => self.stop_node(fault),
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
+        // While a migration runs, queries see the data from before it.
         let view = query::visible_state(Arc::clone(view));
-        let mut view = view.map_err(|fault| self.failed(fault))?;
+        let mut view = view.map_err(|fault| self.stop_node(fault))?;
         let mut recorder = None;
         if recording == Recording::On {
-            // The recorder wraps the visible state, and not the other way round. So it sees the keys as the module
-            // names them, even during a migration.
+            // The recorder must be the outer layer. Then it records the keys that the module asks for, and not those
+            // under which a migration keeps the old values.
             let recording_view = Arc::new(RecordingView::new(view));
             recorder = Some(Arc::clone(&recording_view));
             view = recording_view;
         }
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { view, context, recorder, target, queries, series })
+        Ok(QueryInstance { view, context, recorder, target, runner, series })
     }
 }
 
 /// Queries over one view of the state.
 #[derive(Debug)]
 pub struct QueryBatch<'a> {
-    runner: &'a Queries,
+    queries: &'a Queries,
     /// An error is the outcome of every query.
     instance: Result<QueryInstance<'a>, Outcome>,
+    /// Number of queries so far.
     answered: usize,
 }
 
+/// The module that answers a batch, with all that it needs for a call.
 #[derive(Debug)]
 struct QueryInstance<'a> {
     view: Arc<dyn StateView>,
     context: CallContext,
     recorder: Option<Arc<RecordingView>>,
+    /// The active module and its limits. It also builds the input of a call.
     target: QueryTarget,
-    queries: quorate_engine::QueryRunner<'a>,
+    runner: quorate_engine::QueryRunner<'a>,
+    /// The metrics of the module's functions.
     series: Option<Arc<ModuleSeries>>,
 }
 
 impl QueryBatch<'_> {
     /// Runs one query. Blocks.
     pub fn answer(&mut self, session: Option<SessionId>, asker: &Asker, payload: &[u8]) -> Outcome {
-        let runner = self.runner;
+        let queries = self.queries;
         let is_from_client = matches!(asker, Asker::Client(_));
         // Do not keep the queries of users. A dry run repeats queries without their sender, and shows them to the
         // operator.
         if is_from_client && self.answered < RECENT_PER_BATCH {
-            runner.remember(payload);
+            queries.remember(payload);
         }
         self.answered += 1;
         let instance = match &mut self.instance {
             Ok(instance) => instance,
             Err(outcome) => return outcome.clone(),
         };
-        let answered = match &runner.node {
+        let outcome = match &queries.node {
             Some(node) if is_from_client && payload == DESCRIBE_QUERY => {
                 Description::answer(&*instance.view, node.cluster())
             }
             _ => instance.answer(session, asker, payload),
         };
-        answered.unwrap_or_else(|fault| runner.failed(fault))
+        outcome.unwrap_or_else(|fault| queries.stop_node(fault))
     }
 
     /// Returns the module that answers. `None` if no query can run now.
@@ -247,9 +253,10 @@ impl QueryInstance<'_> {
             Asker::User(user) => (Export::UserQuery, None, self.target.user_input(user, payload)),
             Asker::Visitor => (Export::UserQuery, None, self.target.user_input(VISITOR, payload)),
         };
+        // Reset the counters of the previous query.
         self.context.roll_back();
         self.context.set_client(client);
-        let ran = self.queries.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;
+        let ran = self.runner.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;
         let outcome = match ran.outcome {
             Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
             Ok(ModuleReturn::ApplicationError { code, payload }) => {

@@ -9,7 +9,8 @@ use super::entry_results::CompletedEntry;
 use super::{Gateway, Role};
 
 impl Gateway {
-    /// Proposes queued operations, unless there is a hold, the memtable is full, or enough entries are in flight.
+    /// Proposes queued operations, unless a deployment has paused proposals (`hold.rs`), the memtable is full, or
+    /// enough entries are in flight.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
             && !self.holds.is_held()
@@ -46,6 +47,7 @@ impl Gateway {
         }
     }
 
+    /// Encodes an entry. Records in the metrics how long that takes, and how long its oldest command has waited.
     fn encode(&self, entry: &Entry, requesters: &[Requester]) -> Proposal {
         let metrics = &self.deps.metrics;
         let began = self.deps.driver.now();

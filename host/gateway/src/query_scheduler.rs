@@ -20,15 +20,16 @@ use super::client_socket::ConnectionId;
 use super::module_queries::Asker;
 use super::wire::Correlation;
 
-/// Threads that run queries at the same time.
+/// Maximum number of threads that run queries at the same time.
 const THREADS_MAX: usize = 8;
-/// Queries of one batch. A thread runs them one after the other.
+/// Maximum number of queries in one batch. A thread runs them one after the other.
 const BATCH_QUERIES_MAX: usize = 64;
 /// After this time a thread begins no further query of its batch.
 const BATCH_TIME: Duration = Duration::from_millis(50);
-/// A thread and an instance are worth their cost for this much work, so quick queries are not spread further.
-const WORTH_TIME: Duration = Duration::from_micros(500);
-/// A batch sends its answers together, unless they have this many bytes before it ends.
+/// Each batch costs a thread and a WebAssembly instance. That pays off only for this much work, so quick queries are
+/// not divided into smaller batches.
+const BATCH_WORK_MIN: Duration = Duration::from_micros(500);
+/// A batch holds its answers back and sends them together: at its end, or whenever they reach this many bytes.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -60,7 +61,7 @@ pub(super) struct CompletedBatch {
 impl Default for QueryScheduler {
     fn default() -> Self {
         Self {
-            query_time: WORTH_TIME,
+            query_time: BATCH_WORK_MIN,
             ready: QueryQueue::default(),
             running: FuturesUnordered::new(),
         }
@@ -73,12 +74,13 @@ impl QueryScheduler {
         self.ready.push(query);
     }
 
-    /// Distributes queued queries over free threads. `time_us` is the replicated time of now.
+    /// Distributes queued queries over free threads. `time_us` is the current replicated time.
     pub(super) fn start(&mut self, deps: &GatewayDeps, time_us: u64) {
         while self.ready.len > 0 && self.running.len() < THREADS_MAX {
             let free = THREADS_MAX - self.running.len();
             let batch = self.ready.take(batch_size(self.ready.len, free, self.query_time));
-            let (driver, deps) = (deps.driver.clone(), deps.clone());
+            let driver = deps.driver.clone();
+            let deps = deps.clone();
             self.running.push(Box::pin(async move {
                 driver.blocking(move || run_batch(&deps, batch, time_us)).await
             }));
@@ -90,20 +92,24 @@ impl QueryScheduler {
         self.running.next().await
     }
 
-    /// Queues again the queries of a batch that were not run. Returns the connection and the size
+    /// Requeues the queries of a batch that were not run. Returns the connection and the size
     /// of each query that was answered.
     pub(super) fn completed(&mut self, batch: CompletedBatch) -> Vec<(ConnectionId, usize)> {
         self.ready.put_back(batch.not_run);
+        // The estimate falls by at most an eighth with each batch.
         self.query_time = batch.query_time.max(self.query_time * 7 / 8);
         batch.answered
     }
 }
 
+/// Divides the `ready` queries evenly among the free threads, but gives each at least [`BATCH_WORK_MIN`] of work.
 fn batch_size(ready: usize, free_threads: usize, query_time: Duration) -> usize {
-    let worth = (WORTH_TIME.as_nanos() / query_time.as_nanos().max(1)) as usize;
-    ready.div_ceil(free_threads).max(worth).min(BATCH_QUERIES_MAX)
+    let even_share = ready.div_ceil(free_threads);
+    let size_min = (BATCH_WORK_MIN.as_nanos() / query_time.as_nanos().max(1)) as usize;
+    even_share.max(size_min).min(BATCH_QUERIES_MAX)
 }
 
+/// Runs queries over one view for up to [`BATCH_TIME`], and sends their answers. Blocks.
 fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> CompletedBatch {
     let view = deps.state.view();
     let index = view.applied_index();
@@ -112,15 +118,16 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     let mut answered = Vec::with_capacity(batch.len());
     let kind = RequestKind { kind: Slug("query") };
     let durations = deps.metrics.client_request_duration.get_or_create(&kind).clone();
-    // Each single answer would wake the task of its connection, and take a system call.
-    let (mut held, mut held_bytes) = (Vec::with_capacity(batch.len()), 0);
+    // Hold the answers back. Sent one by one, each would wake the task of its connection, and take a system call.
+    let mut held = Vec::with_capacity(batch.len());
+    let mut held_bytes = 0;
     let respond =
         |(id, correlation, outcome)| deps.respond_to_query(id, correlation, index, outcome);
     let began = deps.driver.now();
     let mut now = began;
-    let mut batch = batch.into_iter();
+    let mut remaining = batch.into_iter();
     while now < began + BATCH_TIME
-        && let Some(query) = batch.next()
+        && let Some(query) = remaining.next()
     {
         let outcome = runner.answer(query.session, &query.asker, &query.payload);
         now = deps.driver.now();
@@ -137,7 +144,7 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     }
     held.into_iter().for_each(respond);
     let query_time = (now - began) / answered.len().max(1) as u32;
-    CompletedBatch { answered, not_run: batch.collect(), query_time }
+    CompletedBatch { answered, not_run: remaining.collect(), query_time }
 }
 
 /// Queued queries. Connections take turns.
@@ -212,6 +219,7 @@ mod tests {
 
     #[test]
     fn quick_queries_share_a_thread_and_slow_ones_do_not() {
+        // The batch size for `ready` queries of `micros` each, with 8 free threads.
         let size = |ready, micros| batch_size(ready, 8, Duration::from_micros(micros));
         assert!(size(40, 5) >= 40);
         assert_eq!((size(40, 1000), size(2, 1000)), (5, 1));

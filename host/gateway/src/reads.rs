@@ -1,5 +1,7 @@
 //! Requests that need a ReadIndex: a quorum confirms that this node still leads (Raft dissertation,
 //! section 6.4).
+//!
+//! A *round* is one ReadIndex. It serves all requests that arrived before it began.
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -14,14 +16,16 @@ use super::handle::{CloseRefused, CloseReply, send_reply};
 use super::query_scheduler::PendingQuery;
 use super::session_opening::Opening;
 
-/// ReadIndex rounds that run at the same time.
+/// Maximum number of ReadIndex rounds that run at the same time.
 const ROUNDS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) enum PendingRead {
     Query(PendingQuery),
-    /// A client asks for a session that this node does not know: a deposed leader must not say that
-    /// the session is gone. Or a client asks for a session before this node serves.
+    /// A client asks for a session, in one of two cases:
+    ///
+    /// - This node does not know the session. Only a confirmed leader may say that it is gone.
+    /// - This node leads, but does not serve clients yet.
     OpenSession {
         connection: ConnectionId,
         nonce: Nonce,
@@ -32,7 +36,7 @@ pub(super) enum PendingRead {
         session: SessionId,
         reply: CloseReply,
     },
-    /// Sessions are overdue.
+    /// Sessions have timed out. Only a confirmed leader may propose their expiry.
     Expiry,
 }
 
@@ -65,7 +69,7 @@ impl Reads {
         });
     }
 
-    /// Drops the requests that wait for a round, and returns them.
+    /// Takes the requests that wait for a round. The running rounds keep theirs.
     pub(super) fn clear(&mut self) -> Vec<PendingRead> {
         std::mem::take(&mut self.waiting)
     }
@@ -90,15 +94,20 @@ impl Reads {
 }
 
 impl Gateway {
+    /// Starts a round if requests wait for one, and starts the queries that are ready to run.
     pub(super) fn start_reads(&mut self) {
-        let time_us = self.leader().map_or(0, |leader| {
+        let time_us = if let Some(leader) = self.leader() {
             leader.reads.start(&leader.deps.consensus, leader.state.term);
-            // Without commands, the time of the replicated state stands still.
+            // Queries see the leader's clock, because the time in the replicated state stands still without commands.
             leader.state.clock.now_us(leader.deps.driver.now())
-        });
+        } else {
+            // With 0, the queries of a follower see the time of the last entry.
+            0
+        };
         self.queries.start(&self.deps, time_us);
     }
 
+    /// Serves the requests of a round. Refuses them if the round has failed, or this node no longer leads in its term.
     pub(super) fn reads_completed(&mut self, round: ReadRound) {
         if !round.is_confirmed {
             self.deps.metrics.read_indexes_failed.inc();
@@ -108,11 +117,16 @@ impl Gateway {
                 self.clients.refuse_read(read);
                 continue;
             };
-            match read {
-                PendingRead::Expiry if !round.is_confirmed => {
-                    leader.state.is_confirming_expiry = false
+            if !round.is_confirmed {
+                if matches!(read, PendingRead::Expiry) {
+                    // Allow another round for the overdue sessions.
+                    leader.state.is_confirming_expiry = false;
+                } else {
+                    self.clients.refuse_read(read);
                 }
-                read if !round.is_confirmed => self.clients.refuse_read(read),
+                continue;
+            }
+            match read {
                 PendingRead::Query(query) => self.accept_query(query),
                 PendingRead::OpenSession { connection, nonce, opening } => {
                     leader.open_confirmed_session(connection, nonce, opening);
@@ -127,11 +141,13 @@ impl Gateway {
 }
 
 impl Clients {
+    /// Tells the sender of a request that this node does not lead.
     pub(super) fn refuse_read(&mut self, read: PendingRead) {
         match read {
             PendingRead::Query(query) => {
                 let id = query.connection;
                 self.connections.query_done(id, query.payload.len());
+                // The log index is 0, because the query has not run.
                 self.deps.respond_to_query(id, query.correlation, 0, self.not_leader());
             }
             PendingRead::OpenSession { connection, nonce, .. } => {

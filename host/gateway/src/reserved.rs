@@ -16,15 +16,17 @@ use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_schema::Place;
 
-/// The key of the module's data under which the library stores the [`Place`] of the cluster.
+/// The key of the module's data under which the library stores the [`Place`] of the cluster: which partition of its
+/// service it is, such as 2 of 4.
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
-/// The collection in which the library keeps messages until a relay has delivered them.
+/// The collection in which the library keeps messages until a relay, the process that carries messages between
+/// services, has delivered them.
 const MESSAGE_QUEUE: &[u8] = b"quorate.queue";
 /// The problem to report if messages are queued, but the active module cannot send them. A rollback can cause this.
 pub const STRANDED: &str =
     "messages wait, but the active module has no outbox: deploy the one that sent them";
 
-/// The session of a worker for typed jobs has this capability.
+/// The capability (a label of a session) that marks a worker: a client that runs the module's typed jobs.
 pub(crate) const WORKER_CAPABILITY: &str = "work-on";
 
 /// The query that a node answers itself, with a [`Description`](crate::description::Description).

@@ -39,7 +39,7 @@ impl RevokedKeys {
 }
 
 impl Clients {
-    /// Reads the revoked keys again, and disconnects their sessions.
+    /// Reads the revoked keys again, and closes the connections that use such a key for a session.
     pub(super) fn follow_revocations(&mut self) {
         if self.deps.options.ignores_revocations {
             return;

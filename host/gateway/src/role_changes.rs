@@ -1,4 +1,6 @@
 //! Changes of the gateway's role: follower, taking over, and leader.
+//!
+//! A newly elected leader first runs a *takeover* (`takeover.rs`), and serves clients only after it.
 
 use quorate_protocol::Version;
 use quorate_raft::{Leadership, ProposeError};
@@ -8,24 +10,30 @@ use super::takeover::{Takeover, TakeoverError, take_over};
 use super::{Gateway, Role};
 
 impl Gateway {
+    /// Follows Raft's leadership: steps down if this node no longer leads in the same term, tells clients who leads,
+    /// and begins a takeover if this node was elected.
     pub(super) fn leadership_changed(&mut self) {
         let mut leadership = self.deps.consensus.leadership();
+        // If a check has found that this node's data differs from the majority's, or that no majority agrees, act as if
+        // there were no leader.
         if self.deps.apply_status.consistency_checks().forbids_serving() {
             leadership.is_leader = false;
             leadership.leader = None;
         }
-        let is_lost = !leadership.is_leader || leadership.term != self.clients.leadership.term;
+        let has_lost_leadership =
+            !leadership.is_leader || leadership.term != self.clients.leadership.term;
         if leadership.leader.is_some() && leadership.leader != self.last_leader {
             self.last_leader = leadership.leader;
             self.deps.metrics.leader_changes_seen.inc();
         }
         self.clients.leadership = leadership;
-        if is_lost && !matches!(self.role, Role::Follower) {
+        if has_lost_leadership && !matches!(self.role, Role::Follower) {
             self.step_down();
         }
         self.announce_topology();
         if self.clients.leadership.is_leader && matches!(self.role, Role::Follower) {
             self.role = Role::TakingOver;
+            // A takeover of an older term may still run. In that case, `takeover_completed` starts the new one.
             if self.takeover.is_empty() {
                 self.start_takeover();
             }
@@ -37,6 +45,7 @@ impl Gateway {
         self.takeover.push(Box::pin(takeover));
     }
 
+    /// Begins to serve as the leader. Starts another takeover if this one is outdated, or was not confirmed.
     pub(super) fn takeover_completed(&mut self, takeover: Takeover) {
         if !matches!(self.role, Role::TakingOver) {
             return;
@@ -47,14 +56,15 @@ impl Gateway {
         let loaded = match takeover.result {
             Ok(loaded) => loaded,
             Err(TakeoverError::NotConfirmed) => return self.start_takeover(),
-            // Another attempt would fail, too, and put the whole module into the log again. A
-            // leader with another configuration may succeed.
+            // The first entries of a new cluster could not be written. Another attempt would fail too, and put the
+            // whole module into the log again. A leader with a different configuration may succeed.
             Err(TakeoverError::Genesis) => return,
             Err(TakeoverError::Fault(fault)) => return self.deps.consensus.fail(fault),
         };
         let now = self.deps.driver.now();
         let mut leader = LeaderState::new(takeover.term, loaded, now);
-        // The old leader may answer keep-alives until its lease ends, and an election need not wait for that.
+        // The old leader may not know of the election yet, and may answer keep-alives for up to `quorum_age_max`. Its
+        // clients then count on a full timeout from that answer, so extend all sessions by this time.
         leader.sessions.postpone(self.deps.options.quorum_age_max);
         // Adjust the clock before the first query. Otherwise queries could see time go back.
         leader.clock.adjust(now, self.deps.quorum_clocks_us());
@@ -84,7 +94,8 @@ impl Gateway {
         self.clients.redirect_all(self.clients.leader());
     }
 
-    /// Tells all clients the topology, if it has changed. Version 1 has no message for it.
+    /// Tells all clients the leader and the members, if they have changed. Version 1 of the protocol has no message for
+    /// that.
     pub(super) fn announce_topology(&mut self) {
         let topology = self.clients.topology();
         if topology == self.announced {

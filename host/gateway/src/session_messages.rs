@@ -15,15 +15,17 @@ use super::leader::Leader;
 const SMALL_COMMAND_BYTES: usize = 16 << 10;
 
 impl Leader<'_> {
-    /// Returns the session that a connection serves. If there is none, tells the client.
+    /// Returns the session that a connection serves. If there is none, sends `SessionClosed` to the client, and closes
+    /// the connection unless it speaks version 1.
     pub(super) fn binding(&mut self, id: ConnectionId) -> Option<SessionBinding> {
         let connection = self.clients.connections.get(id)?;
         if connection.binding.is_some() {
             return connection.binding;
         }
         if connection.version == Some(Version::V1) {
-            // SessionError would end zio-raft's clients. NotLeaderAnymore makes them continue their
-            // session, perhaps over the same connection, so it stays open.
+            // Version 1 is the protocol of the Scala library zio-raft, whose clients stop for good at `SessionError`.
+            // `NotLeaderAnymore` makes them continue their session instead. They may do that over the same connection,
+            // so it stays open.
             let reason = SessionCloseReason::NotLeaderAnymore;
             self.clients
                 .send(id, ServerMessage::SessionClosed { reason, leader: self.clients.leader() });
@@ -75,7 +77,7 @@ impl Leader<'_> {
         if bytes > COMMAND_BYTES_MAX { Err(TOO_LARGE) } else { Ok(()) }
     }
 
-    /// Voids a request id. A void waits for its turn like a command.
+    /// Voids a request id: its command will never run, unless it has run already. A void is queued like a command.
     pub(super) fn void(&mut self, id: ConnectionId, request: RequestId, lowest_pending: RequestId) {
         let Some(binding) = self.command_binding(id, lowest_pending) else { return };
         let SessionBinding { session, generation } = binding;
@@ -84,6 +86,7 @@ impl Leader<'_> {
         self.push_command(id, CommandId::InSession(request), 0, operation);
     }
 
+    /// Like [`Self::binding`]. Also notes that the client waits for no response before `lowest_pending`.
     fn command_binding(
         &mut self,
         id: ConnectionId,
@@ -98,6 +101,8 @@ impl Leader<'_> {
         self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES)
     }
 
+    /// Queues a command for the log. Refuses it if the disks are full, or if too many commands are pending. `bytes` is
+    /// the size of its payload.
     pub(super) fn push_command(
         &mut self,
         id: ConnectionId,
@@ -116,6 +121,7 @@ impl Leader<'_> {
         self.batcher.push(id, QueuedOperation { operation, requester });
     }
 
+    /// Handles a client's acknowledgement of the module's requests up to `up_to`.
     pub(super) fn acknowledge(&mut self, id: ConnectionId, up_to: RequestId) {
         let Some(SessionBinding { session, generation }) = self.binding(id) else { return };
         if self.state.sessions.admit_acknowledgement(session, id, up_to) {
@@ -126,6 +132,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Handles a client's request to close its session.
     pub(super) fn close(&mut self, id: ConnectionId) {
         let Some(SessionBinding { session, generation }) = self.binding(id) else { return };
         if let Some(connection) = self.clients.connections.get_mut(id)

@@ -1,8 +1,10 @@
 //! Requests to create or continue a session.
 //!
 //! The leader checks such a request, and proposes an operation for it. The client gets its answer when the operation is
-//! applied. In two cases, the request first waits for a ReadIndex: while this node is still taking over as the leader,
-//! and if the session seems not to exist, because a deposed leader must not tell a client so.
+//! applied. In two cases, the request first waits for a ReadIndex:
+//!
+//! - This node is still taking over as the leader.
+//! - The session seems not to exist. A deposed leader may lack it, and must not tell the client that it has expired.
 
 use quorate_core::entry::{NewSession, Operation, RequestNumbering};
 use quorate_core::query;
@@ -29,11 +31,14 @@ pub(super) enum Opening {
 
 #[derive(Debug)]
 pub(super) struct Creation {
+    /// Random bytes that are the same in each repeat of the request, so that a repeat gets the same session.
     pub(super) key: CreationKey,
     pub(super) timeout_ms: u32,
+    /// Labels of the session, by which the module can choose among sessions.
     pub(super) capabilities: Capabilities,
 }
 
+/// A client's *claim* to an existing session.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Continuation {
     pub(super) session: SessionId,
@@ -43,13 +48,14 @@ pub(super) struct Continuation {
 }
 
 impl Gateway {
+    /// Handles a request of a client. The answer repeats `nonce`, by which the client recognises it.
     pub(super) fn open_session(&mut self, id: ConnectionId, nonce: Nonce, opening: Opening) {
         let Some(connection) = self.clients.connections.get_mut(id) else {
             return;
         };
         if let Some(newest) = &mut connection.opening {
-            // The answer to the earlier request has the nonce of this one. zio-raft's clients ignore
-            // answers with an older nonce.
+            // An earlier request is still pending. Answer it with the nonce of this one, because the clients of version
+            // 1 (zio-raft's) ignore answers with an older nonce.
             *newest = nonce;
             return;
         }
@@ -86,13 +92,19 @@ impl Leader<'_> {
     fn open_session(&mut self, id: ConnectionId, nonce: Nonce, opening: Opening) {
         match opening {
             Opening::Create(creation) => self.create_session(id, nonce, creation),
-            Opening::Continue(claim) if self.check_claim(id, claim).is_ok() => {
-                self.continue_session(id, nonce, claim.session);
+            Opening::Continue(claim) => {
+                if self.verify_claim(id, claim).is_ok() {
+                    return self.continue_session(id, nonce, claim.session);
+                }
+                // The session is unknown, or the claim is wrong. A ReadIndex must confirm that, within a rate limit.
+                let is_admitted =
+                    self.state.unknown_sessions.admit(self.deps.driver.now()).is_some();
+                if is_admitted {
+                    open_after_read_index(self.clients, self.reads, id, nonce, opening);
+                } else {
+                    self.clients.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned());
+                }
             }
-            _ if self.state.unknown_sessions.admit(self.deps.driver.now()).is_some() => {
-                open_after_read_index(self.clients, self.reads, id, nonce, opening);
-            }
-            _ => self.clients.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned()),
         }
     }
 
@@ -110,7 +122,7 @@ impl Leader<'_> {
                 self.create_session(id, nonce, creation);
             }
             Opening::Create(_) => self.clients.redirect_client(id, nonce),
-            Opening::Continue(claim) => match self.check_claim(id, claim) {
+            Opening::Continue(claim) => match self.verify_claim(id, claim) {
                 Ok(()) => self.continue_session(id, nonce, claim.session),
                 Err(reason) => {
                     self.clients.reject(id, nonce, reason, String::new());
@@ -132,6 +144,7 @@ impl Leader<'_> {
         is_revoked
     }
 
+    /// Checks that the client may have a new session, generates its id and secret, and queues the operation.
     fn create_session(&mut self, id: ConnectionId, nonce: Nonce, creation: Creation) {
         if self.reject_if_revoked(id, nonce) {
             return;
@@ -147,7 +160,8 @@ impl Leader<'_> {
         {
             return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
         }
-        // This capability is only for the check here. Remove it, so that it reaches neither the log nor the module.
+        // The *place* is the partition that the client expects this cluster to be, such as `2 of 4`. It is only for the
+        // check here. Remove it, so that it reaches neither the log nor the module.
         if let Some(expected) = capabilities.remove(PLACE_CAPABILITY) {
             let stored = match stored_place(&*self.deps.state.view()) {
                 Ok(stored) => stored,
@@ -159,10 +173,11 @@ impl Leader<'_> {
         }
         let version = connection.version;
         let client = self.clients.client_name(id);
-        let creation_key = hash_of_key(key, client.as_deref());
+        let creation_key = hash_of_creation_key(key, client.as_deref());
         if let Some(name) = client {
             capabilities.insert(CLIENT_CAPABILITY.to_owned(), name);
         }
+        // Clients of version 1 have no secret, and may choose their request ids in any order.
         let (numbering, secret) = match version {
             Some(Version::V1) => (RequestNumbering::Any, SessionSecret::NONE),
             _ => (RequestNumbering::Consecutive, SessionSecret(self.deps.driver.random())),
@@ -180,6 +195,7 @@ impl Leader<'_> {
         self.push_opening(id, nonce, operation, requester);
     }
 
+    /// Checks that the client still has the rights for its session, and queues the operation. The claim is valid.
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
         if self.reject_if_revoked(id, nonce) {
             return;
@@ -203,6 +219,7 @@ impl Leader<'_> {
         self.push_opening(id, nonce, Operation::ContinueSession { session }, requester);
     }
 
+    /// Queues the operation that creates or continues a session, and marks the client's request as pending.
     fn push_opening(
         &mut self,
         id: ConnectionId,
@@ -216,8 +233,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Checks that a client may continue a session.
-    fn check_claim(&self, id: ConnectionId, claim: Continuation) -> Result<(), RejectReason> {
+    /// Runs [`check_claim`] for the client of a connection. A fault stops the node.
+    fn verify_claim(&self, id: ConnectionId, claim: Continuation) -> Result<(), RejectReason> {
         let unknown = Err(RejectReason::SessionExpired);
         if self.state.sessions.get(claim.session).is_none() {
             return unknown;
@@ -249,6 +266,8 @@ fn check_place(expected: &str, stored: Option<&Place>) -> Result<(), String> {
 
 /// Checks that a session exists and belongs to the client, that the client knows its secret, and that
 /// this cluster has sent the request that the client received last.
+///
+/// The outer error means that the data cannot be read. The inner one is the reason for the client.
 pub(super) fn check_claim(
     state: &dyn StateView,
     client: Option<&str>,
@@ -261,7 +280,7 @@ pub(super) fn check_claim(
     if owner.is_some() && owner != client {
         return Ok(Err(RejectReason::SessionExpired));
     }
-    // Compare the hashes as secrets: that takes the same time wherever they differ. A session that
+    // Wrap the hashes in `SessionSecret`, whose comparison takes constant time. A session that
     // was created by a version-1 client has no secret.
     let expected = SessionSecret(profile.secret_hash);
     if !expected.is_none() && expected != SessionSecret(hash_of_secret(&secret)) {
@@ -272,7 +291,11 @@ pub(super) fn check_claim(
     let Some(received) = received.filter(|received| received.request >= unacknowledged) else {
         return Ok(Ok(()));
     };
-    let sent = query::outbox(state, session, received.request, 1, 1)?;
+    // If the outbox lacks this request, or has it with a different time, the cluster has lost history, as after a
+    // restore. The limit of bytes does not apply to the first request.
+    let count = 1;
+    let bytes_max = 1;
+    let sent = query::outbox(state, session, received.request, count, bytes_max)?;
     let is_known = sent.iter().any(|sent| sent.created_ms() == received.created_at);
     Ok(if is_known { Ok(()) } else { Err(RejectReason::HistoryLost) })
 }
@@ -285,13 +308,13 @@ fn hash_of_secret(secret: &SessionSecret) -> [u8; 32] {
     *blake3::hash(&secret.0).as_bytes()
 }
 
-/// Hashes a creation key for the log and the data, because a client with the key gets the session.
+/// Hashes a creation key for the log and the data, because anyone who knows the key gets the session.
 /// Two clients with the same key get different hashes. A missing key, which is all zeros, stays as it is.
-fn hash_of_key(key: CreationKey, client: Option<&str>) -> CreationKey {
+fn hash_of_creation_key(key: CreationKey, client: Option<&str>) -> CreationKey {
     if key.0 == [0; 16] { key } else { CreationKey(key_of_client(key.0, client)) }
 }
 
-/// Hashes a key that a client has chosen, so that another client with the same key gets another hash.
+/// Hashes a key that a client has chosen, so that two clients with the same key get different hashes.
 pub(super) fn key_of_client(key: [u8; 16], client: Option<&str>) -> [u8; 16] {
     let client = client.unwrap_or_default();
     let mut hash = [0; 16];

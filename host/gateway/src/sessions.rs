@@ -1,4 +1,8 @@
 //! Sessions as the leader sees them: deadlines, connections, and requests on the way to clients.
+//!
+//! A *request* goes from the module to a client. It stays in the session's replicated *outbox* until the client
+//! acknowledges it, and is *in flight* from when it is sent until that acknowledgement is applied. A session's
+//! *generation* grows with each new connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +15,14 @@ use quorate_runtime::drive::Instant;
 
 use super::client_socket::ConnectionId;
 
-/// Bytes of requests to a client that are sent and not acknowledged.
+/// Maximum bytes of requests in flight to one client.
 const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
-/// Requests that are sent, and whose acknowledgement is not applied yet. Without this margin, a session would
-/// get only ten requests for each round trip of the log.
-const REQUESTS_UNSETTLED_MAX: usize = 4 * REQUESTS_IN_FLIGHT_MAX;
+/// Maximum number of requests in flight.
+///
+/// The protocol's [`REQUESTS_IN_FLIGHT_MAX`] counts only those that the client has not acknowledged yet. This limit
+/// also counts those whose acknowledgement is still on its way through the log. It is higher, so that sending need not
+/// wait for the log.
+const IN_FLIGHT_WITH_ACKNOWLEDGED_MAX: usize = 4 * REQUESTS_IN_FLIGHT_MAX;
 /// Longest time between two searches for requests that must be sent again.
 const RESEND_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -133,7 +140,7 @@ impl Sessions {
     }
 
     /// Gives a session its full timeout again. Returns false if the session is about to expire or
-    /// is bound to another connection.
+    /// is bound to a different connection.
     pub(super) fn keep_alive(
         &mut self,
         session: SessionId,
@@ -160,7 +167,7 @@ impl Sessions {
         !self.overdue(now, 1).is_empty()
     }
 
-    /// Returns at most `count` sessions whose expiry must be proposed now.
+    /// Marks at most `count` overdue sessions as expiring, and returns them. The caller proposes their expiry.
     pub(super) fn start_expiry(
         &mut self,
         now: Instant,
@@ -175,7 +182,7 @@ impl Sessions {
         overdue
     }
 
-    /// The proposed expiry was applied or lost. If the session still exists, it can expire again.
+    /// Notes that the proposed expiry was applied or has failed. If the session still exists, it can expire again.
     pub(super) fn expiry_ended(&mut self, session: SessionId) {
         if let Some(live) = self.by_id.get_mut(&session) {
             live.is_expiring = false;
@@ -183,11 +190,13 @@ impl Sessions {
         }
     }
 
+    /// Returns at most `count` sessions that have passed their deadline. Also updates `next_deadline`.
     fn overdue(&mut self, now: Instant, count: usize) -> Vec<(SessionId, Generation)> {
         let mut overdue = Vec::new();
         if now < self.next_deadline {
             return overdue;
         }
+        // An upper bound, which the loop lowers to the earliest deadline.
         self.next_deadline = now + Duration::from_secs(60);
         for (session, live) in self.by_id.iter().filter(|(_, live)| !live.is_expiring) {
             if live.deadline <= now && overdue.len() < count {
@@ -214,7 +223,7 @@ impl Sessions {
         let Some(outbox) = self.by_id.get_mut(&session).map(|live| &mut live.outbox) else {
             return Ok(Vec::new());
         };
-        let Some((count, bytes)) = outbox.window() else {
+        let Some(Window { count, bytes }) = outbox.window() else {
             return Ok(Vec::new());
         };
         let first = match outbox.next {
@@ -231,38 +240,40 @@ impl Sessions {
         Ok(requests)
     }
 
-    /// Returns true if an acknowledgement must go into the log.
+    /// Returns true if an acknowledgement must go into the log, and then counts it as being on its way there.
     pub(super) fn admit_acknowledgement(
         &mut self,
         session: SessionId,
         connection: ConnectionId,
         up_to: RequestId,
     ) -> bool {
-        let live = self.by_id.get_mut(&session);
-        live.filter(|live| live.connection == Some(connection))
-            .is_some_and(|live| live.outbox.admit_acknowledgement(up_to))
+        let Some(live) = self.by_id.get_mut(&session) else { return false };
+        if live.connection != Some(connection) {
+            return false;
+        }
+        live.outbox.admit_acknowledgement(up_to)
     }
 
-    /// Returns the number of requests in flight that were acknowledged.
+    /// Notes that an acknowledgement was applied. Returns the number of requests in flight that it covers.
     pub(super) fn acknowledged(
         &mut self,
         session: SessionId,
         up_to: RequestId,
         now: Instant,
     ) -> usize {
-        let live = self.by_id.get_mut(&session);
-        live.map_or(0, |live| live.outbox.acknowledged(up_to, now))
+        let Some(live) = self.by_id.get_mut(&session) else { return 0 };
+        live.outbox.acknowledged(up_to, now)
     }
 
-    /// An acknowledgement did not take effect. Its client repeats it.
+    /// Notes that an acknowledgement did not take effect. Its client repeats it.
     pub(super) fn acknowledgement_lost(&mut self, session: SessionId) {
         if let Some(live) = self.by_id.get_mut(&session) {
             live.outbox.acknowledging = None;
         }
     }
 
-    /// Returns sessions whose requests must be sent again, because the client has not acknowledged
-    /// any for `interval`, or a little longer.
+    /// Rewinds the outbox of each session whose client has acknowledged nothing for `interval`, or a little longer.
+    /// Returns these sessions, so that the caller sends their requests again.
     pub(super) fn restart_requests(&mut self, now: Instant, interval: Duration) -> Vec<SessionId> {
         if now < self.next_resend {
             return Vec::new();
@@ -270,9 +281,11 @@ impl Sessions {
         self.next_resend = now + (interval / 4).min(RESEND_INTERVAL_MAX);
         let mut restarted = Vec::new();
         for (session, live) in &mut self.by_id {
-            // The interval differs between sessions, so that they do not all answer at the same time.
-            let longer = interval.mul_f64(f64::from(session.0[15]) / 1024.0);
-            if live.outbox.waiting_since.is_some_and(|since| since + interval + longer <= now) {
+            // Add up to a quarter of the interval, so that not all clients answer at the same time. The last byte of
+            // the session's id serves as a random number.
+            let random_fraction = f64::from(session.0[15]) / 256.0;
+            let jitter = interval.mul_f64(random_fraction / 4.0);
+            if live.outbox.waiting_since.is_some_and(|since| since + interval + jitter <= now) {
                 live.outbox = OutboxCursor::default();
                 restarted.push(*session);
             }
@@ -294,21 +307,30 @@ struct OutboxCursor {
     acknowledging: Option<RequestId>,
 }
 
+/// The number of requests, and of their bytes, that may be sent now.
+#[derive(Debug, PartialEq, Eq)]
+struct Window {
+    count: usize,
+    bytes: usize,
+}
+
 impl OutboxCursor {
-    /// Returns how many requests, and how many bytes of them, may be sent now.
-    fn window(&self) -> Option<(usize, usize)> {
+    /// Returns `None` if nothing may be sent now.
+    fn window(&self) -> Option<Window> {
         // A request stays in flight until its acknowledgement is applied, but the client is done with it earlier.
-        let at_client =
-            self.in_flight.keys().filter(|request| Some(**request) > self.acknowledging);
+        let at_client = self
+            .in_flight
+            .keys()
+            .filter(|request| self.acknowledging.is_none_or(|up_to| **request > up_to));
         let room_at_client = REQUESTS_IN_FLIGHT_MAX.saturating_sub(at_client.count());
-        let room_in_flight = REQUESTS_UNSETTLED_MAX.saturating_sub(self.in_flight.len());
+        let room_in_flight = IN_FLIGHT_WITH_ACKNOWLEDGED_MAX.saturating_sub(self.in_flight.len());
         let count = room_at_client.min(room_in_flight);
         let bytes_in_flight: usize = self.in_flight.values().sum();
         let bytes = REQUEST_BYTES_IN_FLIGHT_MAX.saturating_sub(bytes_in_flight);
         if count == 0 || bytes == 0 {
             return None;
         }
-        Some((count, bytes))
+        Some(Window { count, bytes })
     }
 
     fn sent(&mut self, request: RequestId, bytes: usize, now: Instant) {
@@ -325,8 +347,11 @@ impl OutboxCursor {
         else {
             return false;
         };
-        let is_new = self.acknowledging.is_none_or(|earlier| earlier < up_to && earlier < *last);
-        if up_to < *first || !is_new {
+        let covers_a_request = up_to >= *first;
+        // An earlier acknowledgement that reaches `last` already covers all requests.
+        let covers_more =
+            self.acknowledging.is_none_or(|earlier| earlier < up_to && earlier < *last);
+        if !covers_a_request || !covers_more {
             return false;
         }
         self.acknowledging = Some(up_to);
@@ -343,6 +368,7 @@ impl OutboxCursor {
         if self.acknowledging.is_some_and(|earlier| earlier <= up_to) {
             self.acknowledging = None;
         }
+        // The client has more than was sent over this connection. Go on with the first request that it lacks.
         if self.next.is_some_and(|next| next <= up_to) {
             self.next = None;
         }
@@ -399,10 +425,14 @@ mod tests {
     fn ten_requests_are_in_flight_at_most() {
         let now = now();
         let mut outbox = OutboxCursor::default();
+        // Each request has 1 byte.
         (1..=10).for_each(|id| outbox.sent(RequestId(id), 1, now));
         assert_eq!(outbox.window(), None);
         outbox.acknowledged(RequestId(4), now);
-        assert_eq!(outbox.window(), Some((4, REQUEST_BYTES_IN_FLIGHT_MAX - 6)));
+        assert_eq!(
+            outbox.window(),
+            Some(Window { count: 4, bytes: REQUEST_BYTES_IN_FLIGHT_MAX - 6 })
+        );
         assert_eq!(outbox.next, Some(RequestId(11)));
     }
 
@@ -411,14 +441,14 @@ mod tests {
         let now = now();
         let mut outbox = OutboxCursor::default();
         for last in [10, 20, 30, 40] {
-            assert_eq!(outbox.window().unwrap().0, 10);
+            assert_eq!(outbox.window().unwrap().count, 10);
             (last - 9..=last).for_each(|id| outbox.sent(RequestId(id), 1, now));
             assert_eq!(outbox.window(), None);
             assert!(outbox.admit_acknowledgement(RequestId(last)));
         }
         assert_eq!(outbox.window(), None, "the log must catch up");
         outbox.acknowledged(RequestId(3), now);
-        assert_eq!(outbox.window().unwrap().0, 3);
+        assert_eq!(outbox.window().unwrap().count, 3);
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Takeover: the steps of a new leader before it serves clients.
 //!
-//! A ReadIndex in its own term ensures that the leader has applied everything that was acknowledged
-//! before. Then the leader raises a low core level, completes genesis if the cluster is new, ends the
-//! sessions of another cluster if the data comes from there, and loads the sessions.
+//! 1. Do a ReadIndex in the new term. After it, the leader has applied everything that was acknowledged before.
+//! 2. If the core level (the version of the replicated behaviour) is below [`levels::COMMON`], raise it.
+//! 3. In a new cluster, complete *genesis*: the first entries, with the limits and the first module.
+//! 4. If the data was restored from a different cluster, end that cluster's sessions.
+//! 5. Load the sessions.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -20,8 +22,10 @@ use crate::genesis;
 
 /// Pause before the next attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Sessions that one log entry ends.
+/// Maximum number of sessions that one log entry ends.
 const EXPIRIES_PER_ENTRY: usize = 256;
+/// The time of an entry that must not advance the replicated clock.
+const NO_TIME: u64 = 0;
 
 /// Asks the members of the cluster which levels they support.
 pub trait MemberLevels: Debug + Send + Sync {
@@ -68,8 +72,10 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
 }
 
-/// Raises the core level of a new cluster, or of data that release 0.1.0 has written. Later levels
-/// are raised while the leader serves, because a member that does not answer would delay each takeover.
+/// Raises the core level of a new cluster, or of data that release 0.1.0 has written.
+///
+/// A level above [`levels::COMMON`] needs an answer from every member. Waiting for a silent member would delay each
+/// takeover. So all later upgrades are left to a background task, which runs while the leader serves.
 async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
     if current.core < levels::COMMON {
@@ -81,24 +87,26 @@ async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     Ok(())
 }
 
-/// Ends all sessions if the data comes from another cluster (`host/node/src/repair/new_cluster.rs`), and
+/// Ends all sessions if the data comes from a different cluster (`host/node/src/repair/new_cluster.rs`), and
 /// then makes this node the only planned member. If this is interrupted, the next leader continues.
 async fn leave_old_cluster(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     while let Some(operations) = next_operations(deps).map_err(TakeoverError::Fault)? {
-        let proposed = deps.consensus.propose_operations(0, operations).await;
+        let proposed = deps.consensus.propose_operations(NO_TIME, operations).await;
         proposed.map_err(|_| TakeoverError::NotConfirmed)?;
     }
     Ok(())
 }
 
-/// Returns `None` if the data belongs to this cluster.
+/// Returns the next entry of [`leave_old_cluster`], or `None` if the data belongs to this cluster.
 fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> {
     let view = deps.state.view();
-    let (node, cluster) = (deps.local_node.name().node, deps.local_node.cluster());
+    let node = deps.local_node.name().node;
+    let cluster = deps.local_node.cluster();
     let Some(old) = query::membership_plan(&*view)?.filter(|plan| plan.cluster != cluster) else {
         return Ok(None);
     };
-    // An expiry beyond the budget of its entry is refused. The next entry then contains it again.
+    // `core` limits the work of one entry, and may refuse some of these expiries. Their sessions then still exist, so
+    // the next call finds them again.
     let sessions = query::sessions(&*view, None, EXPIRIES_PER_ENTRY, usize::MAX)?.sessions;
     if sessions.is_empty() {
         return Ok(Some(vec![Operation::SetMembershipPlan(MembershipPlan {

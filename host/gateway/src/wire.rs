@@ -1,5 +1,5 @@
 //! Protocol versions: the gateway works with the messages of version 2, and translates those of
-//! version 1, which is the protocol of zio-raft's clients.
+//! version 1, which is the protocol of the clients of zio-raft, a Raft library for Scala.
 
 use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage, SessionCloseReason,
@@ -9,7 +9,10 @@ use quorate_protocol::{
     CreationKey, DecodeError, NodeId, SessionId, SessionSecret, Version, v1, v2,
 };
 
-/// A message from a client. Only a numbered command has a `position`, which the client sends in front of the command.
+/// A message from a client.
+///
+/// `position` is set only for a *numbered* command, a command without a session that must run in the order of its
+/// client's sequence. In the frame, the position comes before the command.
 #[derive(Debug)]
 pub(super) enum Request {
     Message {
@@ -69,6 +72,7 @@ fn decode_v2_message(
 fn from_v1(message: v1::ClientMessage) -> Option<Request> {
     use v1::ClientMessage as M;
     let message = match message {
+        // Zeros mean no creation key, and the cluster's default timeout.
         M::CreateSession { capabilities, nonce } => ClientMessage::CreateSession {
             nonce,
             creation_key: CreationKey([0; 16]),
@@ -96,9 +100,9 @@ fn from_v1(message: v1::ClientMessage) -> Option<Request> {
     Some(Request::Message { message, position: None })
 }
 
-/// Encodes a message in the client's version. Returns `None` if version 1 has no such message; the
-/// client then repeats its request, or notices by itself. `name` returns the configured name of a
-/// node, which only version 1 uses.
+/// Encodes a message in the client's version. Returns `None` if version 1 has no such message, so that nothing is sent.
+///
+/// Version 1 identifies the leader by its configured name, which `name` looks up.
 pub(super) fn encode(
     version: Version,
     message: ServerMessage,
@@ -113,7 +117,7 @@ pub(super) fn encode(
         .ok()
 }
 
-/// Encodes the response to a query. `None` is as in [`encode`].
+/// Encodes the response to a query. Returns `None` if version 1 has no such response, like [`encode`].
 pub(super) fn encode_query_response(
     correlation: Correlation,
     applied_index: u64,
@@ -134,6 +138,7 @@ pub(super) fn encode_query_response(
     }
 }
 
+/// Translates a message to version 1. Returns `None` where silence makes the client do the right thing.
 fn to_v1(
     message: ServerMessage,
     name: impl Fn(NodeId) -> Option<String>,
@@ -168,8 +173,8 @@ fn to_v1(
                 | SessionCloseReason::ClosedByModule
                 | SessionCloseReason::ClosedByAdministrator
                 | SessionCloseReason::Slow => v1::SessionCloseReason::SessionExpired,
-                // Any message would end a client whose session goes on over another connection. A
-                // client that has closed its session expects none.
+                // A superseded session goes on over a newer connection, and any message would make its
+                // client stop. A client that has closed its session itself expects no message.
                 SessionCloseReason::Superseded | SessionCloseReason::ClosedByClient | _ => {
                     return None;
                 }
@@ -181,6 +186,7 @@ fn to_v1(
             Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } => {
                 v1::ServerMessage::ClientResponse { request, payload }
             }
+            // Repeating the command would not help. Version 1 has only this one error for commands.
             Outcome::Trapped { .. }
             | Outcome::Conflict
             | Outcome::Evicted

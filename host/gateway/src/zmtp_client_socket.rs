@@ -107,8 +107,9 @@ struct Authenticated {
 /// Forwards events of the listener to the gateway, until one of them ends. `caller_with` finds the
 /// client to which a key belongs.
 ///
-/// A connection keeps the name and rights that it began with, so it is closed when they change. Its key
-/// stays accepted: libzmq never connects again after a refusal.
+/// The gateway learns the name and the rights of a client only once, when it connects. So if they change, this closes
+/// the connection, and the client reconnects with the new ones. The listener must go on accepting its key, because
+/// libzmq never reconnects after a refusal.
 pub async fn forward(
     server: ZmtpServer,
     mut events: mpsc::Receiver<ConnectionEvent>,
@@ -117,7 +118,8 @@ pub async fn forward(
 ) {
     let mut security = server.security();
     let mut authenticated = BTreeMap::<RoutingId, Authenticated>::new();
-    let mut sockets = Demultiplexer::default();
+    // Splits the sockets that carry channels into one connection for each channel, and queues the gateway's events.
+    let mut demultiplexer = Demultiplexer::default();
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
@@ -140,11 +142,12 @@ pub async fn forward(
                 {
                     authenticated.insert(id, Authenticated { key, caller });
                 }
-                sockets.connected(id.get(), remote.to_string(), caller);
+                demultiplexer.connected(id.get(), remote.to_string(), caller);
             }
             Some(ConnectionEvent::Message { id, payload }) => {
-                match sockets.received(id.get(), payload) {
+                match demultiplexer.received(id.get(), payload) {
                     Some(CarrierAction::Accept) => {
+                        // The socket now carries many channels, so its send queue must be that much larger.
                         server.multiply_queue(id, CHANNELS_MAX);
                         // Fails if the connection has ended.
                         let _ = server.send(id, Bytes::from_static(CHANNELS_ACCEPTED));
@@ -155,10 +158,10 @@ pub async fn forward(
             }
             Some(ConnectionEvent::Disconnected { id, .. }) => {
                 authenticated.remove(&id);
-                sockets.disconnected(id.get());
+                demultiplexer.disconnected(id.get());
             }
         }
-        for event in sockets.events.drain(..) {
+        for event in demultiplexer.events.drain(..) {
             if gateway.send(event).await.is_err() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! The settings and the state of the API, which all requests share.
+//! The settings and the state of the HTTP API, which all requests share.
 //!
 //! The API listens before its node has started, and answers with the status 503 until then. [`Api`] has the parts that
 //! exist from the beginning. [`Api::set_started`] adds those that need the running node.
@@ -30,16 +30,16 @@ use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 use crate::visitors::Visitors;
 
-/// Time in which the leader must answer a command or query.
+/// The value of [`Api::answer_time`].
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time for [`Api::wait_until_up_to_date`].
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The reason for a refusal by a node that may be cut off from its cluster.
 pub(crate) const CUT_OFF: &str =
     "no leader confirms that this node has the newest data; use another node";
-/// Limit of the bodies of all running requests.
+/// Limit for the bodies of all running requests together.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
-/// Stale queries that run at the same time, each on a thread. Further ones wait.
+/// Maximum number of stale queries that run at the same time, each on a thread. Further ones wait.
 const STALE_QUERIES_MAX: usize = 8;
 
 /// Looks up the token of a request, if it has one, in the list of clients. Returns `Ok(None)` for a client without a
@@ -58,7 +58,8 @@ pub struct ApiOptions {
     /// stands for all its ports.
     pub origins: Vec<String>,
     pub clients: Clients,
-    /// Signals a change of the list of clients. Streams then check that their readers still have their rights.
+    /// Signals a change of the list of clients. Open event streams then check that their clients still have their
+    /// rights.
     pub clients_changed: watch::Receiver<()>,
     pub users: UserOptions,
     /// Certificate for encrypted connections. `None` for connections without encryption.
@@ -89,10 +90,13 @@ pub struct Api {
     pub(crate) body_bytes: Arc<Semaphore>,
     /// One permit for each running call of a batch.
     pub(crate) batched_calls: Semaphore,
+    /// Keeps the numbered commands of a client in order on their way to the leader.
     pub(crate) turns: Arc<Turns>,
     /// Caches a positive result of [`Api::has_sequences`]. The feature levels of a cluster never fall.
     has_sequences: AtomicBool,
+    /// People with a token of the login provider.
     pub(crate) users: Users,
+    /// People who have not signed in.
     pub(crate) visitors: Arc<Visitors>,
     started: OnceLock<StartedApi>,
 }
@@ -126,7 +130,7 @@ impl Api {
         }
     }
 
-    /// Serves requests from now on. Before, they are answered with status 503.
+    /// Serves requests from now on. Until this call, they are answered with status 503.
     pub fn set_started(&self, cluster: Cluster) {
         let started = StartedApi {
             link: LeaderLink::new(&cluster, self.options.limits.to_nodes),
@@ -162,19 +166,23 @@ impl Api {
     /// within a few seconds.
     pub(crate) async fn wait_until_up_to_date(&self) -> Result<(), Problem> {
         let live_queries = &self.started()?.cluster.live_queries;
+        // A node that stops gives up at once.
+        let after_stop = Duration::ZERO;
         tokio::select! {
             biased;
+            // Share the ReadIndex that live queries use.
             () = live_queries.catch_up() => Ok(()),
-            () = self.after(CATCH_UP_TIME_MAX, Duration::ZERO) => Err(self.gave_up(CUT_OFF)),
+            () = self.after(CATCH_UP_TIME_MAX, after_stop) => Err(self.gave_up(CUT_OFF)),
         }
     }
 
-    /// Returns true if a client still has the rights that it had.
+    /// Returns true if a client's token still gives the same rights as when its request arrived.
     pub(crate) fn is_current(&self, client: &ApiClient) -> bool {
         (self.options.clients)(client.token.as_deref()) == Ok(client.caller.clone())
     }
 
-    /// Returns true if the node is in no cluster. It may have lost its data, and so the list of clients.
+    /// Returns true if the node has started, but belongs to no cluster. It may have lost its data, and with that the
+    /// list of clients.
     pub(crate) fn lacks_cluster(&self) -> bool {
         self.started.get().is_some_and(|started| started.cluster.consensus.members().is_empty())
     }
@@ -199,12 +207,12 @@ impl Api {
         self.options.stopping.clone()
     }
 
-    /// Waits for `time`, but at most for `after_stop` once the node stops.
+    /// Sleeps for `time`. If the node stops meanwhile, sleeps at most for another `after_stop`.
     pub(crate) async fn after(&self, time: Duration, after_stop: Duration) {
         server::wait_unless_stopping(self.stopping(), Some(time), after_stop).await;
     }
 
-    /// Returns the problem of a request that had no effect, and that this node no longer tries to serve.
+    /// Returns the error for a request that had no effect, and that this node no longer tries to serve.
     pub(crate) fn gave_up(&self, reason: &str) -> Problem {
         if !*self.options.stopping.borrow() {
             return Problem::unavailable(reason);
@@ -213,7 +221,7 @@ impl Api {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the node is stopping", detail)
     }
 
-    /// Counts and logs a request that is refused at a limit, and returns its problem.
+    /// Counts and logs a request that is refused at a limit, and returns its error.
     pub(crate) fn refuse_at_limit(
         &self,
         slug: &'static str,
@@ -241,6 +249,7 @@ impl Api {
         }
     }
 
+    /// Fails while the node is starting.
     pub(crate) fn started(&self) -> Result<&StartedApi, Problem> {
         self.started.get().ok_or_else(|| {
             let title = "the node is starting";
@@ -262,7 +271,8 @@ mod tests {
     const PAGE: &str = "https://shop.example";
     const COMMAND: &str = r#"[{"path":"/v1/call/add","key":"k"}]"#;
 
-    /// Starts the API of a node that has not started. It stops when the sender is dropped.
+    /// Starts the API of a node that has not started. It stops when the sender is dropped. The number in
+    /// `ApiLimits::new(1)` is the limit of streams.
     async fn start(limits: ApiLimits) -> (HttpServer, Arc<Api>, watch::Sender<bool>) {
         let (stop, stopping) = watch::channel(false);
         let options = ApiOptions {
@@ -307,6 +317,8 @@ mod tests {
     #[tokio::test]
     async fn command_with_a_key_may_have_been_applied_before() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        // The node refuses all these requests. But a command with an idempotency key may be a repeat, so the error can
+        // only say that this attempt was not applied.
         let unknown = r#""applied":"unknown","attempt":"not-applied"}"#;
         let no = r#""applied":"no"}"#;
         for (path, headers, end) in [
@@ -326,6 +338,7 @@ mod tests {
     #[tokio::test]
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
+        // Otherwise a node that has not started refuses a batch with commands as a whole.
         api.has_sequences.store(true, Relaxed);
         let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
@@ -341,6 +354,7 @@ mod tests {
                 "{response}"
             );
         }
+        // One more than a batch may have.
         let too_many = format!("[{}]", [r#"{"path":"/v1/query"}"#; 257].join(","));
         for (headers, calls, status) in [
             ("", r#"[{"path":"/v1/call/a","before":1}]"#, 400),
@@ -356,6 +370,8 @@ mod tests {
         assert_eq!(batch("", calls).await.matches("too-many-calls").count(), 3);
     }
 
+    /// A browser or proxy may have sent the request before, when the node could still accept it. An invalid request, in
+    /// contrast, would have been refused then too.
     #[tokio::test]
     async fn passing_refusal_proves_nothing_if_a_browser_or_proxy_has_sent_the_request() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
@@ -412,6 +428,7 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_give_their_places_to_calls() {
+        // The server has room for few connections. The five below stall at some point of a request, or after it.
         let limits = ApiLimits { calls: 2, surplus: 1, ..ApiLimits::new(1) };
         let whole = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\n\r\n";
         let without_body = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n";
@@ -425,7 +442,7 @@ mod tests {
             }
             let response = post(&server, "/v1/call/add", "").await;
             assert!(response.contains("the node is starting"), "{sent:?}: {response}");
-            // No time limit has ended the connections: the newest one is still open.
+            // The room came from an eviction, not from a timeout: the newest connection is still open.
             let newest = silent.pop().unwrap();
             let read = std::iter::repeat_with(|| newest.try_read(&mut [0; 1024]));
             assert!(read.take(3).all(|read| !matches!(read, Ok(0))), "{sent:?}");
@@ -472,7 +489,7 @@ mod tests {
             let length = stream.read(&mut response).await.unwrap();
             String::from_utf8_lossy(&response[..length]).into_owned()
         };
-        // The server waits for the last bytes of all but one.
+        // One more request than fits. The others wait for their last byte, so the first response is the refusal.
         let requests = 0..=BODY_BYTES_TOTAL / BODY_BYTES_MAX;
         let requests = requests.map(|_| Box::pin(request()));
         let (response, ..) = futures::future::select_all(requests).await;

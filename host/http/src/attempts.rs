@@ -1,7 +1,8 @@
 //! Sends a command or query to the leader, and repeats it after transient failures, such as a change of the leader.
 //!
-//! Each attempt encodes the request, waits for its turn if it is a numbered command, sends it, and waits for the
-//! answer. An attempt ends in one of three ways:
+//! Each attempt encodes the request, sends it, and waits for the answer. A command may be *numbered*, so that the
+//! commands of a client run in order. It then first waits for its *turn*: until the command before it has been sent. An
+//! attempt ends in one of three ways:
 //!
 //! - It has an outcome that a repeat would not change soon. That is the result.
 //! - It fails, and certainly had no effect. The next attempt follows after a backoff.
@@ -34,14 +35,17 @@ pub(crate) const BEHIND: &str = "this node is behind the leader";
 /// The attempts to send one request to the leader.
 pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
+    /// The client on whose behalf this node talks to the leader.
     client: ActingFor,
     /// True if an attempt was lost, so that a leader may have executed it.
     pub(crate) has_lost_one: bool,
-    /// True if the current attempt may have reached the leader.
-    is_sent: bool,
+    /// Describes only the current attempt.
+    may_have_reached_leader: bool,
     /// The reason to report if the time runs out now: the last failure, or the step that the request waits for.
     reason: Cow<'static, str>,
+    /// `None` unless the request is a numbered command.
     turn: Option<Turn>,
+    /// Number of repeats so far because the command reached the leader before the previous one.
     early_repeats: u32,
 }
 
@@ -51,20 +55,22 @@ impl<'a> Attempts<'a> {
             link,
             client: sender.acting_for(),
             has_lost_one: false,
-            is_sent: false,
+            may_have_reached_leader: false,
             reason: BEHIND.into(),
             turn: None,
             early_repeats: 0,
         }
     }
 
+    /// Makes each attempt wait for `turn`, if there is one.
     pub(crate) fn in_turn(self, turn: Option<Turn>) -> Self {
         Self { turn, ..self }
     }
 
-    /// Sends a request until it has an outcome, the majority is lost, or its time is up. Encodes it again for each
-    /// attempt, because the active module may have changed. `make_message` gets a correlation number, the hash of
-    /// this module and the payload.
+    /// Sends a request until it has an outcome, this node has no majority, or the time is up.
+    ///
+    /// The request is encoded again for each attempt, because the active module may have changed. `make_message` then
+    /// gets three values: a number that the answer will repeat, the hash of the active module, and the payload.
     ///
     /// On success, this node has applied the entry of the answer, so it has the module that can decode the answer.
     pub(crate) async fn run(
@@ -76,13 +82,15 @@ impl<'a> Attempts<'a> {
         tokio::select! {
             biased;
             result = self.repeat(request, &make_message) => result,
+            // The time is up after `answer_time`, or sooner if the node stops.
             () = api.after(api.answer_time, STOP_TIME_MAX) => {
-                self.has_lost_one |= self.is_sent;
+                self.has_lost_one |= self.may_have_reached_leader;
                 Err(RequestError::NotNow(self.reason.to_string()))
             }
         }
     }
 
+    /// Makes attempts with a backoff between them, without a time limit. A new leader ends the backoff at once.
     async fn repeat(
         &mut self,
         request: &RequestJson,
@@ -131,6 +139,7 @@ impl<'a> Attempts<'a> {
         module: ModuleHash,
         answer: &LeaderAnswer,
     ) -> bool {
+        // The index is 0 if the query was refused before the module ran.
         let has_run = answer.index > 0;
         request.kind == PayloadKind::Query
             && has_run
@@ -139,14 +148,16 @@ impl<'a> Attempts<'a> {
 
     fn note_failure(&mut self, failure: FailedAttempt) {
         self.has_lost_one |= failure.may_be_applied;
-        self.is_sent = false;
+        self.may_have_reached_leader = false;
         self.reason = failure.reason.into();
         if let Some(turn) = &self.turn {
+            // The next command must wait again, until the next attempt of this one is on its way.
             turn.set_sent(false);
         }
     }
 
-    /// Makes one attempt. It fails at once if a different node becomes the leader.
+    /// Makes one attempt, and waits until this node has applied the entry of the answer. Fails at once if a different
+    /// node becomes the leader before the answer arrives.
     async fn attempt(
         &mut self,
         message: impl FnOnce(u64) -> Frame,
@@ -158,7 +169,8 @@ impl<'a> Attempts<'a> {
             answer = self.ask(message) => answer?,
             () = link.cluster.wait_for_new_leader(leader) => {
                 let failure = FailedAttempt::not_applied(LEADER_CHANGING);
-                return Err(FailedAttempt { may_be_applied: self.is_sent, ..failure });
+                let may_be_applied = self.may_have_reached_leader;
+                return Err(FailedAttempt { may_be_applied, ..failure });
             }
         };
         self.fail_if_transient(&answer.outcome)?;
@@ -169,6 +181,7 @@ impl<'a> Attempts<'a> {
 
     /// Fails if a repeat may soon get a better outcome.
     fn fail_if_transient(&mut self, outcome: &Outcome) -> Result<(), FailedAttempt> {
+        // `after_ms` is the shortest delay before the next attempt.
         let retry = |reason: &str, after_ms: u32| {
             let retry_after = Duration::from_millis(after_ms.into()).min(BACKOFF_MAX);
             Err(FailedAttempt { retry_after, ..FailedAttempt::not_applied(reason) })
@@ -195,13 +208,14 @@ impl<'a> Attempts<'a> {
         expected_number < turn.position.number && self.early_repeats < EARLY_REPEATS_MAX
     }
 
+    /// Sends the message over the client's connection to the leader, and waits for the answer.
     async fn ask(
         &mut self,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let connection =
             self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_applied)?;
-        self.is_sent = true;
+        self.may_have_reached_leader = true;
         self.reason = SILENT.into();
         let release_next_command = || {
             if let Some(turn) = &self.turn {

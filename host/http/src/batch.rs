@@ -8,7 +8,8 @@
 //!
 //! Each element becomes a [`Call`], with its own idempotency key, rights and limits. Each result is one line of the
 //! response, and is sent as soon as it is ready, so a slow call delays no other. Commands that must take effect in
-//! order have a number in a [sequence](crate::sequences).
+//! order have a number in a [sequence](crate::sequences). Each gets a *turn*, with which it waits until the command
+//! before it has been sent.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,12 +34,14 @@ use crate::sequences::{self, SequenceParams, Turn};
 use crate::server::REQUEST_TIME_MAX;
 use crate::session_header::SESSION_HEADER;
 
-/// Calls in one batch.
+/// Maximum number of calls in one batch.
 const CALLS_MAX: usize = 256;
-/// Batched calls that a node runs at the same time. Single calls need no such limit, because each takes a connection.
+/// Maximum number of batched calls that a node runs at the same time. Single calls need no such limit, because each
+/// takes a connection.
 pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
-/// Running calls in the batch of a user or visitor. Further ones wait. So all users together take at most half of
-/// [`RUNNING_CALLS_MAX`].
+/// Maximum number of running calls in the batch of a user (a signed-in person) or a visitor (an anonymous one). Further
+/// calls wait. All users together may have 512 running requests (`users/quotas.rs`), so their batches take at most half
+/// of [`RUNNING_CALLS_MAX`].
 const USER_CALLS_AT_ONCE: usize = 4;
 
 /// An element of the request's body. Unknown fields are refused, because a later client may use a new field to ask for
@@ -78,6 +81,7 @@ struct Batch {
     sender: Sender,
     /// The header `Quorate-Session`.
     session: Option<HeaderValue>,
+    /// Who may have sent these commands before: the client, or also a browser or proxy.
     earlier_sender: EarlierSender,
     _permits: RequestPermits,
 }
@@ -98,6 +102,8 @@ pub(crate) async fn run(
         _permits: permits,
     });
     let api = Arc::clone(api);
+    // The response ends after `REQUEST_TIME_MAX`, or `STOP_TIME_MAX` after the node begins to stop. Calls that have not
+    // ended by then get no line.
     let time_is_up = async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await };
     let lines = futures::stream::iter(calls)
         .map(move |call| Arc::clone(&batch).run_to_line(call))
@@ -128,7 +134,9 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
         Some(params) => Some(SequenceParams::read(params, request.sender)?),
         None => None,
     };
-    if !api.has_sequences() && calls.iter().any(BatchedCall::may_be_numbered) {
+    // Numbered commands need a feature level of the cluster. If this node does not see that level, it may only be
+    // behind, so it catches up first.
+    if !api.has_sequences() && calls.iter().any(BatchedCall::is_command) {
         sequences::learn_level(api).await?;
     }
     let mut queued = Vec::with_capacity(calls.len());
@@ -149,7 +157,7 @@ impl BatchedCall {
     }
 
     /// Returns true for the path `/v1/call`, and for those that begin with `/v1/call/`.
-    fn may_be_numbered(&self) -> bool {
+    fn is_command(&self) -> bool {
         Route::named_by(&self.path) == Some(Route::Call)
     }
 
@@ -163,10 +171,10 @@ impl BatchedCall {
             return Ok(None);
         }
         match (self.number, sequence) {
-            (Some(number), Some(sequence)) if self.may_be_numbered() => {
+            (Some(number), Some(sequence)) if self.is_command() => {
                 let has_key = self.key.is_some();
-                let position = sequence.position(number, self.after, has_key)?;
-                Ok(Some(api.turns.join(position)))
+                let position_in_sequence = sequence.position(number, self.after, has_key)?;
+                Ok(Some(api.turns.join(position_in_sequence)))
             }
             _ => Err(Problem::invalid(
                 "`after` needs `number`, which needs a command and `?sequence`",
@@ -217,6 +225,7 @@ impl Batch {
                 let mut problem = self.sender.visible(problem);
                 let may_be_repeat = call.key.is_some() || call.number.is_some();
                 if route == Some(Route::Call) && may_be_repeat {
+                    // This attempt may have had no effect, but an earlier request may have applied the command.
                     problem = problem.after_earlier_attempts(self.earlier_sender);
                 }
                 (problem.status(), problem_line(position, &problem))
@@ -249,19 +258,21 @@ impl Batch {
     }
 }
 
+/// Returns a line such as `{"call":1,"status":200,"index":"41","body":7}`.
 fn answer_line(position: usize, answer: &Answer) -> String {
     let index = answer.index;
     let body = on_one_line(&answer.json);
     format!("{{\"call\":{position},\"status\":200,\"index\":\"{index}\",\"body\":{body}}}\n")
 }
 
+/// Returns a line such as `{"call":1,"status":400,"body":{...}}`.
 fn problem_line(position: usize, problem: &Problem) -> String {
     let status = problem.status().as_u16();
     let body = on_one_line(&serde_json::to_string(problem).expect("a problem has JSON"));
     format!("{{\"call\":{position},\"status\":{status},\"body\":{body}}}\n")
 }
 
-/// This changes no value: JSON escapes the line breaks within strings, so all others are only white space.
+/// Replaces line breaks with spaces. This changes no value, because JSON escapes the line breaks within strings.
 fn on_one_line(json: &str) -> String {
     json.replace(['\n', '\r'], " ")
 }

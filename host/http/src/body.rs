@@ -14,7 +14,7 @@ use crate::visitors;
 
 /// The limit for clients. JSON takes more bytes than the payload, which has at most 1 MiB.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
-/// Time for which a refusal waits for the rest of its request.
+/// Maximum time for reading the rest of a refused request.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Receives a whole body, and adds its memory to `permits`.

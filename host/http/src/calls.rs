@@ -3,7 +3,8 @@
 //! A call arrives as a request of its own (`single_call.rs`), or with others in a batch (`batch.rs`). Both forms are
 //! parsed into the same value, so they have the same rights, limits and results.
 //!
-//! Commands go to the leader, and so do most queries. This node itself runs stale queries, and those of visitors.
+//! Commands go to the leader, and so do most queries. This node itself runs stale queries, and those of *visitors*, who
+//! have not signed in.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -52,7 +53,8 @@ pub(crate) struct CommandOptions<'a> {
     pub(crate) key: Option<&'a str>,
     /// The request's header `Quorate-Session`.
     pub(crate) session: Option<&'a HeaderValue>,
-    /// Only a numbered command has a turn, and only a batch can have numbered commands.
+    /// Makes a numbered command wait until the one before it has been sent (`sequences.rs`). `None` for other commands.
+    /// Only a batch can have numbered commands.
     pub(crate) turn: Option<Turn>,
 }
 
@@ -77,6 +79,7 @@ impl Call<'_> {
     }
 }
 
+/// Checks a command, sends it to the leader until it gets an answer, and converts the response to JSON.
 async fn run_command(
     api: &Api,
     sender: &Sender,
@@ -95,6 +98,7 @@ async fn run_command(
         return Err(Problem::unavailable("numbered commands need a newer release on some nodes"));
     }
     let key = match position {
+        // The number identifies the command.
         Some(position) if !position.has_key => IdempotencyKey::NONE,
         _ => IdempotencyKey::read_or_generate(options.key, &cluster.driver)?,
     };
@@ -109,23 +113,31 @@ async fn run_command(
     let mut attempts = Attempts::new(link, sender).in_turn(options.turn);
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
     let result = match attempts.run(api, &request, make_message).await {
-        Ok(answer) => response_in(api, cluster, sender, answer).await,
+        Ok(answer) => read_leader_answer(api, cluster, sender, answer).await,
+        // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
         Err(error) => Err(error.into_problem(api)),
     };
     match result {
         Ok(response) => response_as_json(cluster, response).await,
-        Err(mut problem) => {
-            if attempts.has_lost_one {
-                problem = problem.after_earlier_attempts(EarlierSender::Node);
-            }
-            // The client needs the key to repeat the command, and this node may have generated it.
-            if problem.is_outcome_unknown() && !key.text.is_empty() {
-                problem = problem.key(&key.text);
-            }
-            Err(problem)
-        }
+        Err(problem) => Err(with_retry_details(problem, attempts.has_lost_one, &key)),
     }
+}
+
+/// Adds what a client needs to know before it repeats a failed command.
+fn with_retry_details(
+    mut problem: Problem,
+    has_lost_attempt: bool,
+    key: &IdempotencyKey,
+) -> Problem {
+    if has_lost_attempt {
+        problem = problem.after_earlier_attempts(EarlierSender::Node);
+    }
+    // The client needs the key to repeat the command, and this node may have generated it.
+    if problem.is_outcome_unknown() && !key.text.is_empty() {
+        problem = problem.key(&key.text);
+    }
+    problem
 }
 
 /// The parts of a command's message that are the same in all attempts.
@@ -179,8 +191,9 @@ struct CommandResponse {
     payload: Vec<u8>,
 }
 
-/// Returns the response in the leader's answer to a command, and charges a user for its size.
-async fn response_in(
+/// Turns the leader's answer to a command into the module's response, or into a problem. If a user has sent the
+/// command, the size of the response counts against that user's quota.
+async fn read_leader_answer(
     api: &Api,
     cluster: &Cluster,
     sender: &Sender,
@@ -192,6 +205,7 @@ async fn response_in(
     {
         api.users.quotas.count_response(user, payload.len());
     }
+    // True if the cluster has looked up the idempotency key, so that the outcome also holds for earlier attempts.
     let covers_all_attempts = answer.covers_all_attempts();
     match payload_for(sender, cluster, answer.outcome).await {
         Ok(payload) => Ok(CommandResponse { index: answer.index, payload }),
@@ -230,10 +244,12 @@ async fn run_query(
     let started = api.started()?;
     let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender);
     let consistency = read_consistency(params)?;
+    // Limits the queries of one user that run at the same time.
     let _query_permit = match sender.user() {
         Some(user) => Some(api.users.quotas.turn_for_query(user).await),
         None => None,
     };
+    // The rarer cases are boxed, so that this future stays small.
     let answered = if let Sender::Visitor(visitors) = sender {
         Box::pin(visitors.query(api, &request, consistency)).await
     } else if consistency == Consistency::Stale {
@@ -274,13 +290,13 @@ fn query_message(sender: &Sender, correlation: u64, payload: Vec<u8>) -> Frame {
 
 /// Runs a query on this node, over the data that it has now.
 async fn run_stale_query(
-    api: &StartedApi,
+    started: &StartedApi,
     sender: &Sender,
     request: &RequestJson,
 ) -> Result<LeaderAnswer, RequestError> {
-    let cluster = &api.cluster;
+    let cluster = &started.cluster;
     let payload = cluster.encode(request).await?.payload;
-    let thread_permit = Arc::clone(&api.stale_queries).acquire_owned().await;
+    let thread_permit = Arc::clone(&started.stale_queries).acquire_owned().await;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
@@ -289,6 +305,7 @@ async fn run_stale_query(
     let run = move || {
         // The thread keeps the permit, even if the request is cancelled.
         let _thread_permit = thread_permit;
+        // With the time 0, the query sees the time of the last entry. It has no session.
         queries.over(&view, index, 0).answer(None, &asker, &payload)
     };
     Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await })

@@ -21,13 +21,13 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
 
-/// A follower that has heard nothing from a leader for longer may have missed an activation.
+/// A follower that has heard nothing from a leader for longer than this may have missed the activation of a module.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Returns the key of the cluster, which changes when an operator replaces it.
+/// Returns the CURVE key that all nodes share, which changes when an operator replaces it.
 pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
 
-/// The node that serves the API, and the way to the others. Cheap to clone.
+/// The node that serves the API, and its means to reach the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
     pub driver: Driver,
@@ -55,8 +55,8 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Returns a view of the data that has the same active module as the leader, unless this node is far
-    /// behind.
+    /// Returns a view of the data. If this node has received the activation of a module, but not applied it yet, waits
+    /// briefly for that first. A node that is far behind may still return a view with the old module.
     pub(crate) async fn view_with_newest_module(&self) -> Arc<AppliedView> {
         self.apply_status.wait_for_activation().await;
         self.state.view()
@@ -64,12 +64,14 @@ impl Cluster {
 
     /// Waits until this node has applied the entry at `index`. Cancel-safe.
     pub(crate) async fn wait_until_applied(&self, index: u64) {
-        // The sender lives as long as `self`.
+        // This cannot fail: the channel stays open as long as `self` exists.
         let _ = self.apply_status.applied().wait_for(|applied| *applied >= index).await;
     }
 
-    /// Waits until this node has the same active module as the leader. Returns false if it cannot know,
-    /// because it has not heard from a leader lately. Cancel-safe.
+    /// Waits until this node has the same active module as the leader. Cancel-safe.
+    ///
+    /// Returns false if this node cannot be sure of that. Either it leads, and no majority confirms this. Or it
+    /// follows, and has not heard from a leader lately.
     pub(crate) async fn catch_up(&self) -> bool {
         if self.consensus.leadership().is_leader {
             return self.consensus.read_index().await.is_ok();
@@ -94,12 +96,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the reason why a request should not wait for a leader.
+    /// Returns an explanation if this node has lost the majority, so that a request should not wait for a leader.
     pub(crate) fn lost_majority(&self) -> Option<String> {
         self.lost_majority.borrow().clone()
     }
 
-    /// Returns true if all members can serve users.
+    /// Returns true if the cluster's feature level allows users: people with a token of the login provider.
     pub(crate) fn supports_users(&self) -> bool {
         query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::USERS)
     }

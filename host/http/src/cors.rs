@@ -15,9 +15,10 @@ use quorate_raft::network::tls::ANY_NODE;
 
 use crate::problem::Problem;
 
-/// Headers that pages of other servers may send and read.
+/// Headers that pages of other origins may send.
 const SENT_HEADERS: &str = "authorization, content-type, idempotency-key, last-event-id, \
                             quorate-capability, quorate-place, quorate-session";
+/// Headers that pages of other origins may read.
 const READ_HEADERS: &str =
     "quorate-index, quorate-module, quorate-sequences, quorate-session, retry-after";
 
@@ -46,11 +47,11 @@ pub fn check_origin(
     if is_own || is_allowed(origin) { Ok(()) } else { Err(ForeignPage(origin.to_owned())) }
 }
 
-/// Checks that a request was sent to this node's IP address, to the name in its certificate, or to
-/// `own_name`. DNS rebinding needs a public name, so these are safe.
+/// Checks that a request was sent to an IP address, to `localhost`, to the name in the node's certificate, or to
+/// `own_name`. DNS rebinding needs a name that the attacker controls, so these are safe.
 ///
 /// # Errors
-/// If the request was sent to another name.
+/// If the request was sent to a different name.
 pub fn check_host(headers: &HeaderMap, own_name: &str) -> Result<(), ForeignHost> {
     let Some(host) = text(headers, header::HOST) else { return Ok(()) };
     let name = match host.rsplit_once(':') {
@@ -62,14 +63,20 @@ pub fn check_host(headers: &HeaderMap, own_name: &str) -> Result<(), ForeignHost
     if is_address || is_own { Ok(()) } else { Err(ForeignHost(host.to_owned())) }
 }
 
-/// Fails for a web page that may not use this node. `has_own_token` is false if there is no token, or if
-/// this node accepts any token.
+/// Fails for a web page that may not use this node. The page must come from this node, or from one of `origins`.
+///
+/// With DNS rebinding, a hostile page seems to come from this node, so `Host` is checked too. But behind a proxy, the
+/// node may have any name. So that check is skipped where rebinding cannot help an attacker:
+///
+/// - The page comes from one of `origins`.
+/// - `is_safe_from_rebinding` is true, for example because the request has a secret token, which no hostile page knows.
 pub(crate) fn check_page(
     headers: &HeaderMap,
-    has_own_token: bool,
+    is_safe_from_rebinding: bool,
     own_name: &str,
     origins: &[String],
 ) -> Result<(), Problem> {
+    // Stays false if the request has no origin, or if the page seems to come from this node.
     let mut is_listed = false;
     let checked = check_origin(headers, |origin| {
         is_listed = is_allowed(origins, origin);
@@ -80,8 +87,7 @@ pub(crate) fn check_page(
         let title = "a web page may not do this";
         Problem::new(StatusCode::FORBIDDEN, "foreign-page", title, detail)
     })?;
-    // A foreign page cannot know the token of a client. Behind a proxy, the node may have any name.
-    if is_listed || has_own_token {
+    if is_listed || is_safe_from_rebinding {
         return Ok(());
     }
     check_host(headers, own_name).map_err(|host| {

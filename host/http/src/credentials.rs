@@ -1,9 +1,10 @@
-//! Finds out from the bearer token of a request who its [`Sender`] is.
+//! Finds out from the bearer token of a request who its [`Sender`] is. A *client* is a program of the operator, a
+//! *user* is a person who has signed in, and a *visitor* is one who has not.
 //!
 //! | token | sender |
 //! |---|---|
 //! | the word `visitor` | a visitor, if the node accepts visitors |
-//! | none | a client without a name, if the node accepts those. Otherwise as above |
+//! | none | a client without a name, if the node accepts those. Otherwise as for `visitor` |
 //! | one in the list of clients | that client |
 //! | `dev:NAME`, on a node for development | a test user |
 //! | any other | a user, if the login provider has signed the token |
@@ -24,7 +25,8 @@ const BEARER: &[u8] = b"bearer ";
 /// The token of a request, and all that is known about it without checking a signature.
 pub(crate) struct Credentials<'a> {
     token: Option<Cow<'a, str>>,
-    /// The result of looking the token up in the [list of clients](crate::Clients).
+    /// The result of looking the token up in the [list of clients](crate::Clients). `Ok(None)` is a client without a
+    /// name, and an error says why the token is refused.
     client: Result<Option<Caller>, &'static str>,
     has_visitor_token: bool,
     is_visitor: bool,
@@ -43,12 +45,17 @@ impl<'a> Credentials<'a> {
         Self { token, client, has_visitor_token, is_visitor, is_test_user }
     }
 
-    /// Returns true if a hostile web page cannot gain anything with these credentials: they need a secret that the
-    /// page does not have, or they are those of a visitor, who sees only what is public.
+    /// Returns true if a hostile web page gains nothing by sending such a request. There are two cases:
+    ///
+    /// - The token works only if it is a secret, which the page does not know.
+    /// - The sender is a visitor, who sees only what is public.
     pub(crate) fn has_own_token(&self) -> bool {
-        // A node without keys accepts every token, and every page knows the tokens of test users.
-        let is_no_secret = self.client == Ok(None) || self.is_test_user;
-        (self.token.is_some() || self.is_visitor) && !is_no_secret
+        let node_accepts_anybody = self.client == Ok(None);
+        // Every page knows the tokens of test users.
+        if node_accepts_anybody || self.is_test_user {
+            return false;
+        }
+        self.token.is_some() || self.is_visitor
     }
 
     /// Returns true if a fresh token may help after the status 401.
@@ -56,7 +63,7 @@ impl<'a> Credentials<'a> {
         self.token.is_some() && !self.has_visitor_token
     }
 
-    /// May wait a few seconds for new keys of the login provider.
+    /// Returns the sender. May wait a few seconds for new keys of the login provider.
     pub(crate) async fn identify(self, api: &Api) -> Result<Sender, Problem> {
         if self.is_visitor {
             return Ok(Sender::Visitor(Arc::clone(&api.visitors)));

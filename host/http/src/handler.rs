@@ -2,7 +2,7 @@
 //!
 //! 1. Refuse web pages that the operator has not allowed, and answer the CORS preflight of the others.
 //! 2. Identify the sender (`credentials.rs`).
-//! 3. Take the permits of the request, and receive its body (`body.rs`).
+//! 3. Take the permits that count the request against its sender's limits, and receive its body (`body.rs`).
 //! 4. Run the code of its route (`routes.rs`). Steps 3 and 4 share a time limit.
 //! 5. Complete the response, and count it in the metrics.
 
@@ -46,6 +46,7 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
             Box::pin(discard_body(self, body)).await;
         }
         consider_earlier_attempts(route, &head.headers, &mut response);
+        // Tell the client that it may number its commands, so that they run in order.
         if matches!(route, Some(Route::Call | Route::Calls)) && self.has_sequences() {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
@@ -54,7 +55,7 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
     }
 }
 
-/// Serves a request, unless it comes from a web page that is not allowed, or has a wrong token.
+/// Runs steps 1 to 4, and adds the headers for authentication and CORS to the response.
 async fn check_and_serve(
     api: &Arc<Api>,
     head: &Parts,
@@ -79,6 +80,7 @@ async fn check_and_serve(
                 let result = tokio::select! {
                     biased;
                     result = admit_and_dispatch(api, &sender, head, body, connection) => result,
+                    // The time is up after `REQUEST_TIME_MAX`, or sooner if the node stops.
                     () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
                 };
                 result.map_err(|problem| sender.visible(problem)).into_response()
@@ -87,14 +89,18 @@ async fn check_and_serve(
         }
     };
     if has_renewable_token && response.status() == StatusCode::UNAUTHORIZED {
-        // Libraries renew their token at this error (RFC 6750, section 3.1).
-        let challenge = HeaderValue::from_static(r#"Bearer error="invalid_token""#);
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        ask_for_new_token(&mut response);
     }
     if let Some(origin) = origin {
         cors::allow(origin.clone(), &mut response);
     }
     response
+}
+
+/// Adds the error at which libraries renew their token (RFC 6750, section 3.1).
+fn ask_for_new_token(response: &mut Response) {
+    let challenge = HeaderValue::from_static(r#"Bearer error="invalid_token""#);
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
 }
 
 /// Receives the body, and passes the request to its route. Fails if the sender or the node is at a limit.
@@ -107,8 +113,9 @@ async fn admit_and_dispatch(
 ) -> Result<Response, Problem> {
     let mut permits = take_permits(api, sender)?;
     let body = receive_body(api, sender, body, &mut permits).await?;
-    // The connection becomes busy only now, because a client that holds its body back counts as silent. Also, closing a
-    // connection with unread bytes can destroy the response.
+    // The server never closes a *busy* connection to make room for a new one (`server/permits.rs`). So mark this one
+    // as busy only after the body has arrived, or a client could keep it by holding the body back. A refusal must also
+    // come after the body: closing a connection with unread bytes can destroy the response.
     if !connection.begin_request() {
         let title = "the node has too many connections";
         let detail = format!("this node has {} busy connections already", api.limits().busy());
@@ -135,13 +142,17 @@ fn took_too_long() -> Problem {
     Problem::new(StatusCode::GATEWAY_TIMEOUT, "timeout", title, detail).applied(Applied::Unknown)
 }
 
-/// Corrects the field `applied` in a problem, if the request may be the repeat of one that has taken effect.
+/// Corrects the field `applied` of an error response, which says whether the command has taken effect.
+///
+/// For example, a client sends a command, gets no response, and repeats it with the same idempotency key. This node
+/// refuses the repeat. The first request may still have taken effect, so `applied` must be `unknown` instead of `no`.
 fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response: &mut Response) {
     let Some(problem) = response.extensions_mut().remove::<Problem>() else { return };
     let earlier_sender = EarlierSender::of(headers);
     let may_be_repeat = match route {
         Some(Route::Call) => headers.contains_key(KEY_HEADER),
-        // This problem refuses the batch as a whole. A browser or proxy may have had it accepted before.
+        // The whole batch is refused. But a browser or proxy may have sent it before, without telling the client. If
+        // the reason for the refusal is transient, that earlier request may have been accepted.
         Some(Route::Calls) => {
             earlier_sender == EarlierSender::Intermediary && problem.is_transient()
         }

@@ -1,7 +1,8 @@
 //! The limits for the connections of the API, and the permits that count against limits.
 //!
-//! Streams are long-lived, and could use up all connections. So some connections are reserved for calls, which are the
-//! short requests. Visitors have connections of their own.
+//! *Streams* (responses with server-sent events) are long-lived, and could use up all connections. So some connections
+//! are reserved for calls, which are the short requests. Visitors, who have not signed in, have connections of their
+//! own.
 
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_gateway::channels::CHANNELS_MAX;
@@ -9,8 +10,13 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::users::UserPermit;
 
-/// No limit shrinks below this for lack of file descriptors.
+/// No limit shrinks below this when file descriptors are scarce.
 const CONNECTIONS_MIN: usize = 8;
+/// While the leader changes, streams are connected to several nodes. So allow this many times the connections that they
+/// need for one node.
+const LEADER_CHANGE_FACTOR: usize = 4;
+/// A leader of an older release needs a separate connection for each stream. So always allow this many connections.
+const TO_NODES_MIN: usize = 512;
 
 /// Numbers of connections. Each one needs a file descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,9 +37,8 @@ pub struct ApiLimits {
 
 impl ApiLimits {
     pub fn new(streams: usize) -> Self {
-        // While the leader changes, streams are connected to several nodes. At a leader without channels,
-        // each stream needs a connection.
-        let to_nodes = (4 * streams / CHANNELS_MAX).max(512);
+        // Up to `CHANNELS_MAX` streams share a connection.
+        let to_nodes = (LEADER_CHANGE_FACTOR * streams / CHANNELS_MAX).max(TO_NODES_MIN);
         Self { streams, calls: 1024, to_nodes, surplus: 64, visitor_streams: 0, visitor_calls: 0 }
     }
 
@@ -47,12 +52,13 @@ impl ApiLimits {
         self.streams + self.calls + self.visitor_streams + self.visitor_calls
     }
 
+    /// Returns the number of file descriptors that these limits need.
     pub fn descriptors(self) -> usize {
         self.busy() + self.to_nodes + self.surplus
     }
 
-    /// Returns the limits that fit into `descriptors`. They shrink in proportion, but calls keep at least a
-    /// sixth.
+    /// Returns the limits that fit into `descriptors`. They shrink in proportion, with two exceptions. Calls keep up to
+    /// a sixth of `descriptors`, even if their proportion is smaller. Streams get the descriptors that are left.
     pub fn within(self, descriptors: usize) -> Self {
         if self.descriptors() <= descriptors {
             return self;

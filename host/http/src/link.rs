@@ -4,8 +4,8 @@
 //!
 //! - All commands and queries of one client share a connection ([`calls`]). It is in memory if this node leads, and
 //!   otherwise a socket.
-//! - The session of each stream needs a connection of its own. There may be thousands, so these are channels within a
-//!   few sockets ([`carriers`]).
+//! - The session of each event stream needs a connection of its own. There may be thousands, so these are channels
+//!   within a few sockets ([`carriers`]).
 
 mod calls;
 mod carriers;
@@ -30,7 +30,7 @@ use self::carriers::Carriers;
 use crate::cluster::Cluster;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
-/// A node that does not answer for so long may be dead.
+/// A node that does not answer for this long may be dead.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 pub(crate) const NO_LEADER: &str = "the cluster has no leader";
 pub(crate) const LEADER_CHANGING: &str = "the leader is changing";
@@ -40,6 +40,7 @@ type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 #[derive(Debug)]
 pub(crate) struct LeaderLink {
     pub(crate) cluster: Cluster,
+    /// The sockets that the channels of streams share.
     carriers: Arc<Carriers>,
     /// The connection for the commands and queries of each client.
     calls: Mutex<BTreeMap<ActingFor, Arc<CallConnection>>>,
@@ -88,6 +89,7 @@ impl LeaderLink {
         self.calls.lock().get(client).filter(|connection| connection.reaches(leader)).cloned()
     }
 
+    /// Connects to the leader, names the client, and keeps the connection for the client's later calls.
     async fn open_for_calls(
         &self,
         leader: NodeId,
@@ -103,7 +105,7 @@ impl LeaderLink {
             return Err(LEADER_CHANGING.to_owned());
         }
         let endpoint = self.cluster.consensus.client_address(leader).ok_or(NO_LEADER)?;
-        let connection = match &self.cluster.local_connections {
+        let node_connection = match &self.cluster.local_connections {
             Some(local) if leadership.is_leader => {
                 // Appear to the gateway as a socket of this node would: with the key of a node, or with none.
                 let caller = if self.cluster.key.is_some() { Some(Caller::node()) } else { None };
@@ -112,9 +114,10 @@ impl LeaderLink {
             }
             _ => open_socket(&self.cluster, endpoint).await.map_err(|error| error.to_string())?,
         };
-        self.act_for(client, &connection).await;
-        connection.outgoing.send(offer_revision()).await.map_err(|_| calls::ENDED)?;
-        let connection = CallConnection::start(leader, connection, &self.cluster.driver);
+        self.act_for(client, &node_connection).await;
+        // Tell the leader which revision of the protocol this node knows.
+        node_connection.outgoing.send(offer_revision()).await.map_err(|_| calls::ENDED)?;
+        let connection = CallConnection::start(leader, node_connection, &self.cluster.driver);
         let mut calls = self.calls.lock();
         // Forget the connections that have ended, or that lead to an earlier leader.
         calls.retain(|_, other| other.reaches(leader));
@@ -122,7 +125,8 @@ impl LeaderLink {
         Ok(connection)
     }
 
-    /// Tells the leader for which client this node uses a connection. Without encryption, clients have no names.
+    /// Tells the leader for which client this node uses a connection. Does nothing without encryption, because clients
+    /// have no names then.
     async fn act_for(&self, client: &ActingFor, connection: &NodeConnection) {
         if self.cluster.key.is_none() {
             return;

@@ -43,7 +43,7 @@ pub struct SimulatedApi {
 }
 
 impl SimulatedApi {
-    /// A request gives up after `answer_time`, so that short faults can reach this limit.
+    /// A request gives up after `answer_time`. A simulation sets it low, so that its short faults can exceed it.
     pub fn new(options: ApiOptions, cluster: Cluster, answer_time: Duration) -> Self {
         let driver = cluster.driver.clone();
         let metrics = Arc::clone(&options.metrics);
@@ -91,7 +91,8 @@ struct ApiHandshake {
 }
 
 impl Handshake for ApiHandshake {
-    /// A client is identified for each request. So the peer only counts the connection in the metrics.
+    /// Clients are identified by each request, and not by their connection. So this is only a guard that counts the
+    /// connection in the metrics.
     type Peer = Arc<Counted>;
 
     async fn accept(

@@ -1,4 +1,5 @@
-//! `/v1/live`: the answers of queries as server-sent events, again whenever they change (docs/call/live-queries.md).
+//! `/v1/live`: the answers of queries as server-sent events, sent again whenever they change
+//! (docs/call/live-queries.md).
 //!
 //! The gateway runs the queries ([`quorate_gateway::live_queries`]). This file opens a stream: it takes the permits,
 //! waits until this node is up to date, and subscribes. `live/queries.rs` reads and encodes the queries of the request,
@@ -32,10 +33,11 @@ struct LivePermits {
     _of_queries: OwnedSemaphorePermit,
 }
 
+/// Serves a request for `/v1/live`. The body of the response is the stream.
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
     let ApiRequest { sender, name, params, body, .. } = *request;
     sender.require(|caller| caller.may_query)?;
-    // A starting node says so before it looks at the queries.
+    // Fail at once if the node is still starting.
     api.started()?;
     if let Some(params) = params.filter(|params| !params.is_empty()) {
         return Err(Problem::invalid(format!(
@@ -44,20 +46,21 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     }
     let queries = read_queries(sender, name, body)?;
     let permits = take_permits(&api, sender, queries.len())?;
-    // Get the share only now. The quotas forget a user who holds no permit, together with that user's share.
+    // The *share* is the sender's budget of memory and time. Take the permits first. The quotas keep the share of a
+    // user only while this user holds a permit.
     let share = match sender {
         Sender::Client(_) => Share::of_client(api.driver.now()),
         Sender::User(user) => api.users.quotas.live_share(user),
         Sender::Visitor(_) => Share::of_visitor(api.driver.now()),
     };
     // The queries are in memory twice: the stream keeps their JSON, and the gateway keeps their payloads.
-    let memory = reserve_memory(&api, &share, 2 * body.len(), queries.len())?;
+    let query_bytes = 2 * body.len();
+    let memory = reserve_memory(&api, &share, query_bytes, queries.len())?;
     api.wait_until_up_to_date().await?;
     let subscribed = subscribe(&api, sender, &share, &queries).await?;
     // If the only query is in the path, its refusal is the response. Otherwise refusals are part of the first event.
-    if name.is_some()
-        && let Some(refusal) = subscribed.refusals.first()
-    {
+    let is_query_in_path = name.is_some();
+    if is_query_in_path && let Some(refusal) = subscribed.refusals.first() {
         return Err(refusal.problem.clone());
     }
     let stream = LiveStream::new(api, sender.clone(), share, queries, subscribed, permits, memory);

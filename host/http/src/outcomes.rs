@@ -1,4 +1,5 @@
-//! Turns the [`Outcome`] of a command or query, as the session protocol reports it, into a payload or a [`Problem`].
+//! Turns the [`Outcome`] of a command or query, as the session protocol reports it, into a payload or a [`Problem`],
+//! the error response of the HTTP API.
 
 use axum::http::StatusCode;
 use quorate_core::module::{PayloadKind, Trap};
@@ -17,6 +18,7 @@ pub(crate) async fn answer_json(
     index: u64,
     outcome: Outcome,
 ) -> Result<String, Problem> {
+    // Limits the conversions to JSON that run at the same time for visitors, who have not signed in.
     let _conversion_permit = match sender.visitors() {
         Some(visitors) => Some(visitors.conversions.acquire().await),
         None => None,
@@ -28,8 +30,8 @@ pub(crate) async fn answer_json(
     })
 }
 
-/// Like [`payload_of`], but the sender may be a user. A module without the exports for users then counts as closed to
-/// them, and not as broken.
+/// Like [`payload_of`], but the sender may be a user: a person with a login token. A module without the exports for
+/// users then counts as closed to them, and not as broken.
 pub(crate) async fn payload_for(
     sender: &Sender,
     cluster: &Cluster,

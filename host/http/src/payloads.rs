@@ -58,11 +58,12 @@ pub(crate) struct RequestJson {
     /// Name from the path, if it has one.
     pub(crate) name: Option<String>,
     pub(crate) json: String,
-    /// Another spelling of a request without fields. Modules take either `"name"` or `{"name":{}}`.
+    /// A request without fields can be spelt `"name"` or `{"name":{}}`, and a module may accept only one of them. This
+    /// is the spelling that `json` does not have.
     other_json: Option<String>,
-    /// True if the sender is a user or a visitor.
+    /// True if the sender is a person, signed in (a user) or not (a visitor), and not a program of the operator.
     is_from_person: bool,
-    /// Set if the sender is a visitor.
+    /// The limits that all visitors share. Set if the sender is a visitor.
     visitors: Option<Arc<Visitors>>,
 }
 
@@ -97,8 +98,27 @@ impl RequestJson {
         })
     }
 
+    /// Records the kind of the sender, which decides what the request may do and which errors it gets.
     pub(crate) fn sent_by(self, sender: &Sender) -> Self {
         Self { is_from_person: !sender.is_client(), visitors: sender.visitors().cloned(), ..self }
+    }
+
+    /// Returns the export that a module needs to accept this request from a user or visitor.
+    fn user_export(&self) -> Export {
+        if self.kind == PayloadKind::Query { Export::UserQuery } else { Export::UserCommand }
+    }
+
+    /// Returns the error for a failed conversion of this request.
+    fn conversion_failed(&self, error: ConversionError) -> RequestError {
+        match error {
+            ConversionError::Refused(reason) => RequestError::Refused(self.refused(&reason)),
+            ConversionError::NotOffered => {
+                let title = "the module has no JSON";
+                let status = StatusCode::NOT_IMPLEMENTED;
+                RequestError::Refused(Problem::new(status, "no-json", title, error))
+            }
+            error => RequestError::NotNow(error.to_string()),
+        }
     }
 }
 
@@ -125,14 +145,17 @@ impl Cluster {
         request: &RequestJson,
     ) -> Result<Encoded, RequestError> {
         match self.encode(request).await {
-            Err(RequestError::Refused(_)) if Box::pin(self.catch_up()).await => {
-                self.encode(request).await
+            Err(RequestError::Refused(_)) => {
+                let has_caught_up = Box::pin(self.catch_up()).await;
+                if has_caught_up {
+                    return self.encode(request).await;
+                }
+                Err(RequestError::NotNow(
+                    "this node's module does not take the request, and no leader confirms that it is \
+                     the newest"
+                        .to_owned(),
+                ))
             }
-            Err(RequestError::Refused(_)) => Err(RequestError::NotNow(
-                "this node's module does not take the request, and no leader confirms that it is \
-                 the newest"
-                    .to_owned(),
-            )),
             encoded => encoded,
         }
     }
@@ -142,6 +165,7 @@ impl Cluster {
         let view = self.state.view();
         match self.converter.active_module(&view) {
             Ok(active) if active.module.index <= index => active.module.hash == module,
+            // The current module was activated after `index`, so search the history.
             _ => stored_modules::activations(&*view)
                 .is_ok_and(|all| stored_modules::active_module_at(&all, index) == Some(module)),
         }
@@ -150,6 +174,7 @@ impl Cluster {
     /// Encodes a request for the module that is active on this node.
     pub(crate) async fn encode(&self, request: &RequestJson) -> Result<Encoded, RequestError> {
         let view = self.view_with_newest_module().await;
+        // A visitor may send only public queries, and needs a permit for the conversion.
         let _admitted = match &request.visitors {
             Some(visitors) => Some(Box::pin(visitors.admit(self, &view, &request.json)).await?),
             None => None,
@@ -166,23 +191,10 @@ impl Cluster {
         }
         // A module without the export for users is closed to them. Report this before any other error, so that a user
         // learns nothing about such a module. The command does not reach the log either.
-        let export = if request.kind == PayloadKind::Query {
-            Export::UserQuery
-        } else {
-            Export::UserCommand
-        };
-        if request.is_from_person && self.converter.lacks_export(&view, export) {
+        if request.is_from_person && self.converter.lacks_export(&view, request.user_export()) {
             return Err(RequestError::Refused(Problem::closed_to_users()));
         }
-        let (module, payload) = converted.map_err(|error| match error {
-            ConversionError::Refused(reason) => RequestError::Refused(request.refused(&reason)),
-            ConversionError::NotOffered => {
-                let title = "the module has no JSON";
-                let status = StatusCode::NOT_IMPLEMENTED;
-                RequestError::Refused(Problem::new(status, "no-json", title, error))
-            }
-            error => RequestError::NotNow(error.to_string()),
-        })?;
+        let (module, payload) = converted.map_err(|error| request.conversion_failed(error))?;
         let bytes = payload.len();
         if bytes > COMMAND_BYTES_MAX {
             let detail = format!("{bytes} bytes, at most {COMMAND_BYTES_MAX} are allowed");

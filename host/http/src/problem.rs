@@ -69,6 +69,7 @@ pub(crate) struct Problem {
     /// Error code of the module.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<u32>,
+    /// The name and fields of the module's error, if it has them.
     #[serde(flatten)]
     named: Option<Box<NamedError>>,
     /// Idempotency key with which the client can repeat the command.
@@ -113,8 +114,8 @@ impl Problem {
         }
     }
 
-    /// Keep this slug and `too-large`: by them, the live queries of generated clients since release 0.1.3 recognise a
-    /// refusal that a single query may have caused.
+    /// Keep this slug and `too-large`. If a stream of live queries is refused with one of them, generated clients since
+    /// release 0.1.3 search for the query that is at fault.
     pub(crate) fn invalid(detail: impl Display) -> Self {
         let title = "the request is not valid";
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", title, detail)
@@ -160,13 +161,13 @@ impl Problem {
         &self.kind[TYPE_PREFIX.len()..]
     }
 
-    /// Replaces a detail that may name addresses, files, traps or stored data. Users and visitors get only
-    /// problems that have passed through here.
+    /// Replaces a detail that may name addresses, files, traps or stored data. People (users and visitors), unlike the
+    /// operator's programs, get only problems that have passed through here.
     pub(crate) fn without_internals(self) -> Self {
+        let may_show_data = self.code.is_some_and(|code| DATA_ERRORS.contains(&code));
         let detail = match self.status {
-            _ if self.code.is_some_and(|code| DATA_ERRORS.contains(&code)) => {
-                "`code` names the cause"
-            }
+            _ if may_show_data => "`code` names the cause",
+            // The detail of `too-many-users` is written for users.
             StatusCode::SERVICE_UNAVAILABLE if self.slug() != "too-many-users" => "try again later",
             StatusCode::GATEWAY_TIMEOUT => "send a command again with its Idempotency-Key",
             StatusCode::INTERNAL_SERVER_ERROR => "the details are not shown to users",
@@ -191,6 +192,7 @@ impl Problem {
         Self { key: Some(key.into()), ..self }
     }
 
+    /// Marks `applied` as final, so that [`Problem::after_earlier_attempts`] does not change it.
     pub(crate) fn covering_all_attempts(self) -> Self {
         Self { covers_all_attempts: true, ..self }
     }
@@ -201,10 +203,14 @@ impl Problem {
         if self.applied != Applied::No || self.covers_all_attempts {
             return self;
         }
-        // Did the request have no effect, as the client sees it? That includes repeats which the client cannot see.
+        // `attempt` may still say that the client's own request had no effect. That must also hold for the repeats of
+        // this request, which the client cannot see.
         let had_no_effect = match sender {
+            // The earlier attempts were different requests.
             EarlierSender::Client => true,
+            // A hidden repeat got the same refusal, unless the reason for it can pass.
             EarlierSender::Intermediary => !self.is_transient(),
+            // This node has sent the command for this very request, and got no answer.
             EarlierSender::Node => false,
         };
         let attempt = if had_no_effect { Some("not-applied") } else { None };

@@ -1,6 +1,8 @@
 //! The paths of the API: who may use each, with which method, and which code serves it.
 //!
-//! This is a `match` and not a router, because the layers and extractors of a router cost more than the rest of a call.
+//! A *client* is a program of the operator, a *user* is a person who has signed in, and a *visitor* is one who has not.
+//! Dispatch is a `match` and not a router, because the layers and extractors of a router cost more than the rest of a
+//! call.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,15 +20,15 @@ use crate::sender::Sender;
 use crate::session_header::SESSION_HEADER;
 use crate::{batch, live, schema, single_call, streams};
 
-/// Headers that keep proxies from holding back the parts of a response. nginx needs the second one. The others stop
-/// the compression in Express and in Starlette.
+/// Headers that keep proxies from buffering a streamed response. `x-accel-buffering` is for nginx. The other two turn
+/// off the compression in Express and in Starlette, which would buffer too.
 pub(crate) const UNBUFFERED: [(&str, &str); 3] = [
     ("cache-control", "no-cache, no-transform"),
     ("x-accel-buffering", "no"),
     ("content-encoding", "identity"),
 ];
 
-/// A request that has passed the checks.
+/// A request that has passed the checks of `handler.rs`.
 pub(crate) struct ApiRequest<'a> {
     pub(crate) sender: &'a Sender,
     /// The name of a command or query in the path, if it has one.
@@ -44,9 +46,13 @@ pub(crate) enum Route {
     Query,
     /// A batch of commands and queries.
     Calls,
+    /// Live queries: their answers as server-sent events, whenever they change.
     Live,
+    /// Opens a session, and streams the requests that the module sends to it.
     Stream,
+    /// Acknowledges such requests.
     Ack,
+    /// Closes the session of a stream.
     Close,
     Schema,
     OpenApi,
@@ -163,12 +169,14 @@ pub(crate) async fn dispatch(
         headers: &head.headers,
         body,
     };
-    // These routes would wait for a leader in vain. Calls notice a lost majority by themselves, after an attempt.
+    // If the cluster has lost its majority, these routes would wait for a leader in vain. Commands and queries need no
+    // such check, because they notice it after their first attempt.
     if matches!(route, Route::Live | Route::Stream | Route::Close)
         && let Some(reason) = api.started()?.cluster.lost_majority()
     {
         return Err(api.gave_up(&reason));
     }
+    // The client says which partition it expects this cluster to be, such as `2 of 4`.
     if let Some(expected) = head.headers.get(PLACE_HEADER) {
         Box::pin(place::check(api, expected)).await?;
     }
@@ -194,6 +202,7 @@ fn check_access(sender: &Sender, route: Route, headers: &HeaderMap) -> Result<()
         Sender::Visitor(_) => route.is_open_to_visitors(),
     };
     if !is_open || headers.contains_key(SESSION_HEADER) {
+        // The sender is not a client, so this always fails, with the error that suits a user or a visitor.
         sender.require_client()?;
     }
     Ok(())

@@ -83,7 +83,7 @@ impl Sender {
         match self {
             Self::Client(client) => client.acting_for(),
             Self::User(user) => {
-                // A user always gets the same connection.
+                // All users share a few names, and so a few connections. One user always gets the same name.
                 let hash: usize = user.id.bytes().map(usize::from).sum();
                 let number = hash % USER_CONNECTIONS;
                 // No client has a dot in its name.
@@ -123,8 +123,10 @@ impl ApiClient {
         }
     }
 
-    /// Fails if the client may not create a session with `capabilities`, or continue that of `claim`. The
-    /// leader cannot check this, because it sees the key of this node.
+    /// With a `claim`, fails if the client may not continue the session that the claim names. Without one, fails if the
+    /// client may not create a session with `capabilities`, which are labels with a name and a value.
+    ///
+    /// The leader cannot check this, because it sees only the key of this node.
     pub(crate) fn require_session(
         &self,
         cluster: &Cluster,

@@ -32,8 +32,8 @@ const LEARN_TIME_MAX: Duration = Duration::from_secs(1);
 /// Waits until this node knows the feature level of its cluster. Fails if the node is starting, has no data, or is cut
 /// off.
 ///
-/// A node must not guess. After a success without [`OFFER_HEADER`], a client stops numbering its commands, and their
-/// order is no longer guaranteed.
+/// The level says whether the cluster supports numbered commands, and a node must not guess that. If a successful
+/// response lacks [`OFFER_HEADER`], the client stops numbering its commands, and their order is no longer guaranteed.
 pub(crate) async fn learn_level(api: &Api) -> Result<(), Problem> {
     let cluster = &api.started()?.cluster;
     match timeout(LEARN_TIME_MAX, cluster.catch_up()).await {
@@ -125,12 +125,15 @@ pub(crate) struct Turn {
 }
 
 impl Turns {
-    /// Call this in the order in which the commands arrive.
+    /// Returns the turn of a command. Call this in the order in which the commands arrive.
+    ///
+    /// For example, command 8 has `after: 7`. If 7 is the newest running command of the sequence, 8 will wait for it.
+    /// Otherwise 8 does not wait. In both cases, 8 becomes the newest command.
     pub(crate) fn join(self: &Arc<Self>, position: SequencePosition) -> Turn {
-        let (is_sent, watching) = watch::channel(false);
+        let (is_sent, is_sent_receiver) = watch::channel(false);
         let mut is_previous_sent = None;
         if let Some(after) = position.after {
-            let command = RunningCommand { number: position.number, is_sent: watching };
+            let command = RunningCommand { number: position.number, is_sent: is_sent_receiver };
             let replaced = self.newest.lock().insert(position.sequence, command);
             if let Some(previous) = replaced
                 && previous.number == after
@@ -150,6 +153,7 @@ impl Turn {
         if was_sent { Ok(()) } else { Err(out_of_order()) }
     }
 
+    /// Lets the next command go if `is_sent` is true. False makes it wait again, after a failed attempt.
     pub(crate) fn set_sent(&self, is_sent: bool) {
         self.is_sent.send_replace(is_sent);
     }
@@ -171,6 +175,7 @@ pub(crate) fn out_of_order() -> Problem {
     Problem::new(StatusCode::CONFLICT, "out-of-order", title, detail)
 }
 
+/// Returns the error for a command that may be a repeat whose response has expired.
 pub(crate) fn forgotten() -> Problem {
     let title = "the cluster cannot tell if this command was applied";
     let detail = "its number is minutes old, or the clock of the client is days behind";

@@ -1,4 +1,4 @@
-//! The HTTP server of the API and of the admin API. It accepts connections and serves them, within limits.
+//! The HTTP server of the clients' API and of the admin API. It accepts connections and serves them, within limits.
 //!
 //! There are two limits. A semaphore limits the *open* connections, and so the file descriptors. Of these, only a
 //! smaller number may be *busy* with a request (`server/permits.rs`). The surplus lets the server answer with an error
@@ -56,7 +56,8 @@ pub trait Handler<Peer>: Clone + Send + Sync + 'static {
 
 /// A [`Handler`] for an axum router. It limits the time of each request, and adds the peer to it as an extension.
 ///
-/// It never answers that there are too many connections, so its server must have no surplus connections.
+/// Its server must have a [`ServerOptions::surplus_max`] of 0. Surplus connections exist to be refused with an error,
+/// which this handler never does.
 #[derive(Debug, Clone)]
 pub struct TimedRouter {
     pub router: Router,
@@ -120,9 +121,9 @@ pub struct ServerOptions {
     /// Connections that may be busy with a request or a stream.
     pub connections_max: usize,
     /// Further connections that are accepted, so that their requests can be refused. Beyond these, a new connection
-    /// ends the oldest silent one, or waits in the kernel's queue.
+    /// ends the oldest *silent* one (one that is not busy with a request), or waits in the kernel's queue.
     pub surplus_max: usize,
-    /// Limit for the connections from one other machine, so that it cannot use up all. Further ones are closed.
+    /// Limit for the connections from one other machine, so that it cannot use them all up. Further ones are closed.
     pub connections_per_address: usize,
     /// Answer a client that closes its sending side after the request. Otherwise that cancels the request.
     pub answers_half_closed: bool,
@@ -135,9 +136,10 @@ pub struct ServerOptions {
 pub struct HttpServer {
     address: SocketAddr,
     stop: watch::Sender<bool>,
-    /// One permit for each open connection.
-    connections: Arc<Semaphore>,
-    connections_max: usize,
+    /// Each open connection holds one permit of this semaphore, its *slot*.
+    slots: Arc<Semaphore>,
+    /// The number of slots: [`ServerOptions::connections_max`] plus [`ServerOptions::surplus_max`].
+    slots_max: usize,
     accepting: TaskHandle,
 }
 
@@ -156,11 +158,11 @@ impl HttpServer {
         let listener = listen(address)?;
         let address = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
-        let connections_max = options.connections_max + options.surplus_max;
-        let connections = Arc::new(Semaphore::new(connections_max));
+        let slots_max = options.connections_max + options.surplus_max;
+        let slots = Arc::new(Semaphore::new(slots_max));
         let server = ConnectionServer::new(handler, options, handshake, driver.clone(), stopping);
-        let accepting = driver.task(server.accept(listener, connections.clone()));
-        Ok(Self { address, stop, connections, connections_max, accepting })
+        let accepting = driver.task(server.accept(listener, slots.clone()));
+        Ok(Self { address, stop, slots, slots_max, accepting })
     }
 
     /// The bound address. Its port was chosen by the operating system if 0 was configured.
@@ -172,8 +174,9 @@ impl HttpServer {
     pub async fn shutdown(self) {
         self.stop.send_replace(true);
         self.accepting.ended().await;
-        let all = u32::try_from(self.connections_max).expect("the limit is small");
-        let _ = timeout(SHUTDOWN_TIME_MAX, self.connections.acquire_many(all)).await;
+        // All slots are free once the last connection has ended.
+        let all = u32::try_from(self.slots_max).expect("the limit is small");
+        let _ = timeout(SHUTDOWN_TIME_MAX, self.slots.acquire_many(all)).await;
     }
 }
 
@@ -191,7 +194,8 @@ struct OpenSlots {
     _of_address: AddressSlot,
 }
 
-/// Serves connections. Each one has its own task and a clone of this.
+/// Serves connections. Each one has its own task and a clone of this. `H` is a [`Handshake`], and `R` is the
+/// [`Handler`] of requests.
 #[derive(Clone)]
 pub(crate) struct ConnectionServer<H, R> {
     handler: R,
@@ -200,6 +204,7 @@ pub(crate) struct ConnectionServer<H, R> {
     driver: Driver,
     stopping: watch::Receiver<bool>,
     log_limit: Arc<RateLimit>,
+    /// Knows which connections are busy, and which are silent.
     permits: Arc<ConnectionPermits>,
 }
 
@@ -221,30 +226,30 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         self.permits.add()
     }
 
-    /// Waits until the server may have another open connection. Closes silent ones to make room.
-    async fn make_room(&self, connections: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    /// Waits for a free slot. Closes silent connections to make room.
+    async fn make_room(&self, slots: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         loop {
-            if let Ok(slot) = Arc::clone(connections).try_acquire_owned() {
+            if let Ok(slot) = Arc::clone(slots).try_acquire_owned() {
                 return slot;
             }
             let backoff = self.permits.evict_oldest_silent();
             tokio::select! {
-                Ok(slot) = Arc::clone(connections).acquire_owned() => return slot,
+                Ok(slot) = Arc::clone(slots).acquire_owned() => return slot,
                 () = self.driver.sleep(backoff) => {}
             }
         }
     }
 
     /// Accepts connections until the server stops.
-    async fn accept(self, listener: TcpListener, connections: Arc<Semaphore>) {
+    async fn accept(self, listener: TcpListener, slots: Arc<Semaphore>) {
         let name = self.options.name;
         let mut stop = self.stopping.clone();
         let addresses = Arc::new(AddressCounts::default());
         loop {
             let next = async {
                 let accepted = listener.accept().await;
-                // Only this task takes slots. At the limit, one accepted connection waits here.
-                let slot = self.make_room(&connections).await;
+                // Accept first, so that room is made only for a connection that has come. It waits here meanwhile.
+                let slot = self.make_room(&slots).await;
                 (accepted, slot)
             };
             let (accepted, slot) = tokio::select! {
@@ -260,20 +265,20 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 }
             }
         }
-        self.accept_backlog(listener, &connections, &addresses);
+        self.accept_backlog(listener, &slots, &addresses);
     }
 
     /// Serves the connections that wait in the kernel's queue at shutdown. Closing the port would reset them.
     fn accept_backlog(
         &self,
         listener: TcpListener,
-        connections: &Arc<Semaphore>,
+        slots: &Arc<Semaphore>,
         addresses: &Arc<AddressCounts>,
     ) {
         // This listener does not block: `accept` fails once the queue is empty.
         let Ok(listener) = listener.into_std() else { return };
         for _ in 0..BACKLOG {
-            let Ok(slot) = Arc::clone(connections).try_acquire_owned() else { return };
+            let Ok(slot) = Arc::clone(slots).try_acquire_owned() else { return };
             let Ok((stream, remote)) = listener.accept() else { return };
             if stream.set_nonblocking(true).is_ok()
                 && let Ok(stream) = TcpStream::from_std(stream)
@@ -295,13 +300,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         else {
             return;
         };
-        let slots = OpenSlots { _of_server: slot, _of_address: of_address };
-        self.driver.task(self.clone().serve_until_evicted(
-            stream,
-            remote,
-            self.new_permit(),
-            slots,
-        ));
+        let held = OpenSlots { _of_server: slot, _of_address: of_address };
+        self.driver.task(self.clone().serve_until_evicted(stream, remote, self.new_permit(), held));
     }
 
     async fn serve_until_evicted(
@@ -309,7 +309,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         stream: TcpStream,
         remote: SocketAddr,
         permit: ConnectionPermit,
-        _slots: OpenSlots,
+        _held: OpenSlots,
     ) {
         tokio::select! {
             () = self.shake_hands_and_serve(stream, remote, &permit) => {}
@@ -337,7 +337,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     }
 }
 
-/// Waits for `time_max`, but at most for `after_stop` once the server stops.
+/// Sleeps for `time_max`, or forever with `None`. If the server stops meanwhile, sleeps at most for another
+/// `after_stop`.
 pub(crate) async fn wait_unless_stopping(
     mut stopping: watch::Receiver<bool>,
     time_max: Option<Duration>,

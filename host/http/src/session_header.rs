@@ -1,4 +1,6 @@
 //! The header `Quorate-Session: ID:SECRET`, with which a request acts in the session of a [stream](crate::streams).
+//!
+//! A session's id together with its secret is a *claim*: it proves that the sender may use this session.
 
 use axum::http::HeaderValue;
 use quorate_protocol::v2::SessionClaim;

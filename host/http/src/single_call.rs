@@ -1,4 +1,6 @@
 //! `/v1/call` and `/v1/query`: a request with a single command or query. Its response is the JSON of the module.
+//!
+//! `routes.rs` uses this file to turn such a request into a [`Call`], and the answer into an HTTP response.
 
 use std::borrow::Cow;
 
@@ -14,7 +16,7 @@ use crate::problem::Problem;
 use crate::routes::ApiRequest;
 use crate::session_header::SESSION_HEADER;
 
-/// The log index of the answer.
+/// The index of the log entry that the answer reflects.
 const INDEX_HEADER: HeaderName = HeaderName::from_static("quorate-index");
 /// The name and version of the active module.
 const MODULE_HEADER: HeaderName = HeaderName::from_static("quorate-module");
@@ -25,6 +27,7 @@ impl<'a> ApiRequest<'a> {
         self.to_call(CallKind::Command(CommandOptions {
             key: key_in(self.headers),
             session: self.headers.get(SESSION_HEADER),
+            // Only the commands of a batch can be ordered after one another.
             turn: None,
         }))
     }
@@ -61,7 +64,8 @@ pub(crate) fn respond(
     Ok(response)
 }
 
-/// The body of a response. It holds the permits, so the request counts as running until the reader has taken the body.
+/// The body of a response. It holds the request's permits, so the request counts against the limits of running
+/// requests until the body has been sent.
 struct UnsentJson {
     json: String,
     _permits: RequestPermits,

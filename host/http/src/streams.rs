@@ -1,9 +1,9 @@
 //! `/v1/stream` and `/v1/close`: sessions for clients of the HTTP API.
 //!
-//! A module can send *requests* to a session, for example a job for a worker. An HTTP client receives them as
-//! server-sent events. For each such stream, this node is an ordinary client of the cluster, and holds the session on
-//! the reader's behalf. The id of each event has the session and its secret, so the reader can continue the stream
-//! through any other node.
+//! A module can send *requests* to a session, for example a job for a worker. An HTTP client, the *reader*,
+//! receives them as server-sent events. For each such stream, this node is an ordinary client of the cluster, and holds
+//! the session on the reader's behalf. The id of each event has the session's id and secret (a *claim*), so the reader
+//! can continue the stream through any other node.
 //!
 //! This file opens and closes sessions. `streams/events.rs` sends the events, and `streams/acknowledgements.rs` serves
 //! `/v1/ack`.
@@ -44,16 +44,19 @@ use crate::session_header::{SESSION_HEADER, read_session};
 
 /// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
+/// Time to convert the command from JSON to the module's payload, including retries.
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
 const ENCODE_BACKOFF: Duration = Duration::from_millis(100);
-/// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
-/// instances of the module to calls.
+/// Maximum number of events that are converted to JSON at the same time. Otherwise an event for thousands of streams
+/// would take all threads and module instances, and leave none for commands and queries.
 const CONVERSIONS_MAX: usize = 4;
 
 /// The streams that this node serves.
 #[derive(Debug)]
 pub(crate) struct Streams {
+    /// One permit for each open stream.
     permits: Arc<Semaphore>,
+    /// Has [`CONVERSIONS_MAX`] permits.
     pub(crate) conversions: Semaphore,
     acknowledged: AcknowledgedStreams,
 }
@@ -101,8 +104,8 @@ fn prepare_session(
 }
 
 /// The options of a request for `/v1/stream`.
-struct StreamRequest<'a> {
-    /// True if the request has a command, even if that need not run.
+struct StreamOptions<'a> {
+    /// True if the request has a command, even if `command` is `None` because it ran when the stream first opened.
     has_command: bool,
     /// The command to run in the session before the events begin.
     command: Option<RequestJson>,
@@ -112,11 +115,11 @@ struct StreamRequest<'a> {
     claim: Option<SessionClaim>,
     /// The newest of the module's requests that the reader already has. 0 if it has none.
     received: RequestId,
-    /// Names and values.
+    /// Names and values that describe the session to the module, such as `resize=v1`.
     capabilities: Vec<(&'a str, &'a str)>,
 }
 
-impl<'a> StreamRequest<'a> {
+impl<'a> StreamOptions<'a> {
     fn read(request: &ApiRequest<'a>, client: &ApiClient) -> Result<Self, Problem> {
         let ApiRequest { name, params, headers, body, .. } = *request;
         let has_command = name.is_some() || !body.is_empty();
@@ -160,16 +163,16 @@ impl<'a> StreamRequest<'a> {
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
     let client = request.sender.require_client()?.clone();
     let StartedApi { cluster, link, streams, .. } = api.started()?;
-    let request = StreamRequest::read(request, &client)?;
-    client.require_session(cluster, request.claim, &request.capabilities)?;
+    let options = StreamOptions::read(request, &client)?;
+    client.require_session(cluster, options.claim, &options.capabilities)?;
     let permit = streams.take_permit(&api)?;
-    let payload = match &request.command {
-        Some(command) => Some(encode(cluster, command).await?),
+    let payload = match &options.command {
+        Some(command) => Some(encode_command(cluster, command).await?),
         None => None,
     };
 
-    let mut builder = prepare_session(link, &client, request.claim);
-    for (name, value) in request.capabilities {
+    let mut builder = prepare_session(link, &client, options.claim);
+    for (name, value) in options.capabilities {
         builder = builder.capability(name, value);
     }
     let session = builder.connect().await.map_err(connect_problem)?;
@@ -177,17 +180,17 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         return Err(Problem::unavailable("the session has ended"));
     };
     if let Some(payload) = payload
-        && let Err(problem) = call(cluster, &session, payload).await
+        && let Err(problem) = run_command(cluster, &session, payload).await
     {
-        let is_new_session = request.claim.is_none();
+        let is_new_session = options.claim.is_none();
         if is_new_session && !problem.is_outcome_unknown() {
-            // If this fails, the session expires.
+            // The reader never learns of this session, so close it. If that fails, the session expires.
             let _ = session.close().await;
         }
         return Err(problem);
     }
 
-    let acknowledgements = if request.is_acknowledged_by_client {
+    let acknowledgements = if options.is_acknowledged_by_client {
         Some(streams.acknowledged.register(id, secret))
     } else {
         None
@@ -201,14 +204,14 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         acknowledgements,
         unacknowledged: VecDeque::new(),
         id_prefix: format!("{id}.{secret}."),
-        received: request.received,
+        received: options.received,
         requests,
         session,
         _permit: permit,
     };
-    // Without a command, the reader needs its session from the headers. But a proxy in Node.js holds these back until
-    // the body begins.
-    let needs_greeting = !request.has_command;
+    // A reader that has sent no command needs the session from the headers, to send commands in it. But a proxy in
+    // Node.js holds headers back until the body begins. So begin it with a *greeting*, a line that the reader ignores.
+    let needs_greeting = !options.has_command;
     let mut response = events.into_sse(needs_greeting);
     if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
         response.headers_mut().insert(SESSION_HEADER, session);
@@ -216,25 +219,28 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     Ok(response)
 }
 
-/// Encodes the command of a stream. A command in a session names no module, so this node catches up first.
-async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Problem> {
+/// Converts the command of a stream from JSON to a payload.
+///
+/// A command in a session does not say which module has encoded it, so the leader would not notice an outdated one.
+/// This node therefore catches up first.
+async fn encode_command(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Problem> {
     // The reason to report if the time runs out.
     let mut reason = BEHIND.to_owned();
-    let encode = async {
+    let attempts = async {
         loop {
-            reason = if cluster.catch_up().await {
+            if cluster.catch_up().await {
                 match cluster.encode(request).await {
                     Ok(encoded) => return Ok(encoded.payload),
                     Err(RequestError::Refused(problem)) => return Err(problem),
-                    Err(RequestError::NotNow(reason)) => reason,
+                    Err(RequestError::NotNow(why)) => reason = why,
                 }
             } else {
-                NO_LEADER.to_owned()
-            };
+                reason = NO_LEADER.to_owned();
+            }
             cluster.driver.sleep(ENCODE_BACKOFF).await;
         }
     };
-    let encoded = tokio::time::timeout(ENCODE_TIME_MAX, encode).await;
+    let encoded = tokio::time::timeout(ENCODE_TIME_MAX, attempts).await;
     encoded.unwrap_or_else(|_| Err(Problem::unavailable(&reason)))
 }
 
@@ -245,16 +251,19 @@ pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusC
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
     let session = prepare_session(link, request.sender.require_client()?, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
+    // Only a connected client can close its session.
     let mut connected = session.connect().await;
     if connected.is_ok() {
         session.close().await.map_err(|error| Problem::unavailable(&error.to_string()))?;
-        // Connecting to a closed session fails, and the error tells why the session has ended.
+        // Connect again to verify the close. That fails if the session has ended, and the error tells why.
         connected = session.connect().await;
     }
     match connected {
+        // The session still exists.
         Ok(()) | Err(ConnectError::NoSession { end: SessionEndReason::Superseded }) => {
             Err(Problem::unavailable("a stream has continued the session meanwhile"))
         }
+        // The session has ended, now or earlier.
         Err(ConnectError::NoSession { end })
             if !matches!(end, SessionEndReason::Refused { .. }) =>
         {
@@ -289,7 +298,7 @@ fn capabilities(headers: &HeaderMap) -> Result<Vec<(&str, &str)>, Problem> {
 }
 
 /// Runs a command in a session. Only a failure matters: the reader does not get the module's response.
-async fn call(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> Result<(), Problem> {
+async fn run_command(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> Result<(), Problem> {
     let Err(error) = session.call_bytes(payload).await else { return Ok(()) };
     if error.is_outcome_unknown() {
         let title = "the command may have been applied";
@@ -308,6 +317,7 @@ async fn call(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> Result<(
         }
         error => return Err(Problem::unavailable(&error.to_string())),
     };
+    // Each of these outcomes is a failure. This turns it into the same problem as for any other command.
     payload_of(cluster, outcome).await.map(drop)
 }
 

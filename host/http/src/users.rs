@@ -31,13 +31,13 @@ pub use keys::{check_issuer, check_key_file};
 pub use quotas::UserLimits;
 pub(crate) use quotas::{Quotas, Use, UserPermit};
 
-/// With its 200 groups, a token of Entra ID has about 12 KiB.
+/// Large enough for Microsoft Entra ID, whose tokens reach about 12 KiB with 200 groups.
 const TOKEN_BYTES_MAX: usize = 32 << 10;
 const TEST_TOKEN_PREFIX: &str = "dev:";
 /// Every JWT begins with this: it is the Base64 of `{"`.
 const JWT_PREFIX: &str = "eyJ";
 
-/// The default accepts no users.
+/// Says which users and visitors the HTTP API accepts. The default accepts none.
 #[derive(Debug, Clone, Default)]
 pub struct UserOptions {
     pub provider: Option<Provider>,
@@ -54,7 +54,7 @@ pub(crate) struct User {
     pub(crate) id: Arc<str>,
     /// Id and claims, as the module gets them.
     pub(crate) json: Arc<str>,
-    /// The user's live queries end at this time of the wall clock.
+    /// The user's live queries end at this wall-clock time, in microseconds since the Unix epoch.
     pub(crate) expires_us: u64,
 }
 
@@ -73,7 +73,7 @@ impl User {
         Ok(Self { id: id.into(), json: json.into(), expires_us })
     }
 
-    /// Reads `ann?role=staff&team=blue`.
+    /// Parses a test user such as `ann?role=staff&team=blue`. Its token never expires.
     fn for_tests(text: &str) -> Result<Self, Problem> {
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let (id, claims) = text.split_once('?').unwrap_or((text, ""));
@@ -110,7 +110,7 @@ impl TrustedProvider {
         }
         let mut decoded = self.decode(token, &header)?;
         if decoded.is_none() {
-            // The provider may have a new key, even without a new id.
+            // No known key fits. The provider may have rotated its keys, even if the id of the key is the same.
             self.keys.refresh().await;
             decoded = self.decode(token, &header)?;
         }
@@ -133,6 +133,7 @@ impl TrustedProvider {
         Ok(None)
     }
 
+    /// Returns the error for a token that no known key has signed. If the node has no keys, the token may be fine.
     fn unknown_signature(&self) -> Problem {
         let has_no_keys = self.keys.problem().is_some();
         if has_no_keys {
@@ -150,7 +151,7 @@ impl TrustedProvider {
 pub(crate) struct Users {
     provider: Option<TrustedProvider>,
     accepts_test_users: bool,
-    /// The first valid token is checked for claims that the configuration lists, but the provider does not send.
+    /// Runs one check on the first valid token: it warns about each configured claim that the token lacks.
     first_token: Once,
     driver: Driver,
     pub(crate) quotas: Arc<Quotas>,
@@ -182,8 +183,8 @@ impl Users {
 
     /// Returns true if this node has test users, and the token looks as if it were meant for a user.
     ///
-    /// Such a node accepts any other token as that of a client with all rights. So this also matches `DEV:ann` and real
-    /// JWTs, which are then refused: a mistake must not turn a user into a client.
+    /// On such a node, a token that does not match here counts as a client's, and has all rights. A mistake must not
+    /// give those to a user. So this also matches `DEV:ann` and real JWTs, which [`Users::identify`] then refuses.
     pub(crate) fn is_for_tests(&self, token: &str) -> bool {
         let starts_with = |prefix: &str| {
             token.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
@@ -217,11 +218,11 @@ impl Users {
         self.user_with(&provider.rules, &claims)
     }
 
-    /// Returns the user of a valid token.
+    /// Returns the user of a valid token, with those of its claims that the configuration lists.
     fn user_with(&self, provider: &Provider, claims: &Value) -> Result<User, Problem> {
-        let listed = provider.listed(claims);
+        let listed_claims = provider.listed(claims);
         self.first_token.call_once(|| {
-            for name in provider.claims.iter().filter(|name| !listed.contains_key(*name)) {
+            for name in provider.claims.iter().filter(|name| !listed_claims.contains_key(*name)) {
                 tracing::warn!("users.claims lists {name:?}, but the first token lacks this claim");
             }
         });
@@ -229,10 +230,11 @@ impl Users {
         let expires_s = claims["exp"].as_f64().unwrap_or(0.0);
         let mut expires_us = (expires_s * 1e6) as u64;
         if expires_us <= self.driver.wall_us() {
-            // The token was accepted only thanks to the tolerance. The clock of this node may be ahead, and then the
-            // page has no newer token yet. So its live queries get the same tolerance.
+            // By this node's clock, the token has expired, and passed only because clocks may differ a little. If this
+            // clock is ahead, the browser has no newer token yet. So give the user's live queries the same tolerance,
+            // or they would end at once.
             expires_us += CLOCK_TOLERANCE_S * 1_000_000;
         }
-        User::new(id, listed, expires_us)
+        User::new(id, listed_claims, expires_us)
     }
 }

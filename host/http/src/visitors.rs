@@ -2,8 +2,8 @@
 //! (docs/build/users.md).
 //!
 //! Anybody on the internet can be a visitor, so visitors must not be able to slow down clients and users. All visitors
-//! of a node share one budget of permits and threads. The node that receives a query also runs it, and needs nothing
-//! from the leader but the confirmation that it is up to date.
+//! of a node share one budget of permits and threads. The node that receives a query also runs it, and asks the
+//! leader only to confirm that the node's data is up to date. A query that is not public is called *closed*.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
 
 /// The token with which a request asks to be treated as a visitor. Sending no token is not always enough, because a
-/// node without keys treats such a request as a client's.
+/// node without authentication treats such a request as a client's.
 pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
 /// Queries that run at the same time. Further ones wait.
 const THREADS_MAX: usize = 2;
-/// Visitors get four live queries per permitted stream. A single stream may have more.
+/// An average, which sizes the shared pool of live queries. A single stream may have more.
 const QUERIES_PER_STREAM: usize = 4;
 const TOO_MANY_LIVE_QUERIES: &str =
     "visitors have too many live queries; see `http.visitor-streams-max`";
@@ -94,7 +94,8 @@ impl Visitors {
     /// Fails unless the schema of the module in `view` marks the query in `json` as public. So the module never sees
     /// any other query of a visitor, and its errors reveal nothing about closed ones.
     ///
-    /// Keep the returned guard while the module converts the JSON. Visitors then take at most one thread for that.
+    /// Returns the lock of the schema cache. Hold it while the module converts `json` to a payload, so that only one
+    /// such conversion runs at a time for all visitors.
     pub(crate) async fn admit(
         &self,
         cluster: &Cluster,
@@ -133,7 +134,7 @@ impl Visitors {
             api.wait_until_up_to_date().await.map_err(RequestError::Refused)?;
         }
         loop {
-            // This includes `admit`.
+            // For a visitor, `encode` also calls `admit`.
             let Encoded { module, payload } = cluster.encode(request).await?;
             let thread_permit = Arc::clone(&self.threads).acquire_owned().await;
             let view = cluster.state.view();
@@ -149,7 +150,8 @@ impl Visitors {
             let run = move || {
                 // The thread keeps the permit, even if the request is cancelled.
                 let _thread_permit = thread_permit;
-                queries.over(&view, index, time_us).answer(None, &Asker::Visitor, &payload)
+                let session = None;
+                queries.over(&view, index, time_us).answer(session, &Asker::Visitor, &payload)
             };
             return Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await });
         }

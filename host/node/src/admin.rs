@@ -57,6 +57,7 @@ pub(crate) fn health_router(state: Arc<AdminState>) -> Router {
         .with_state(state)
 }
 
+/// Serves the whole admin API.
 pub(crate) fn router(state: Arc<AdminState>) -> Router {
     let health = health_router(Arc::clone(&state));
     let hashes = hash_router(Arc::clone(&state.apply_status), state.driver.clone());
@@ -91,8 +92,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
         .route(compat::VIEW_PATH, post(payloads::convert))
-        .route(compat::PLAN_PATH, post(plan))
-        .route(compat::SKIP_PATH, post(skip))
+        .route(compat::PLAN_PATH, post(old_dry_run))
+        .route(compat::SKIP_PATH, post(refuse_skip))
         .with_state(state)
         .merge(health)
         .merge(hashes)
@@ -114,7 +115,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
 }
 
 /// Serves a dry run under the path and in the format of release 0.1.0.
-async fn plan(
+async fn old_dry_run(
     admin: Admin,
     params: request::Params<modules::DryRunParams>,
     body: axum::body::Body,
@@ -123,12 +124,14 @@ async fn plan(
     Ok(Json(compat::into_plan(report)))
 }
 
-/// Always refuses: a node that panics at an operation exits, so a node that answers waits for no skip.
-async fn skip() -> HttpError {
+/// In release 0.1.0, this path told a node to skip the operation at which it had panicked. Now such a node exits, so a
+/// node that can answer has nothing to skip, and always refuses.
+async fn refuse_skip() -> HttpError {
     HttpError::conflict(ErrorCode::NotPoisoned, "this node has not stopped at an operation")
         .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
 }
 
+/// Updates the metrics that are measured only on demand, and returns all metrics in the format that the scraper wants.
 async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     let metrics = &admin.metrics;
     admin.client_socket.measure(metrics);
@@ -138,6 +141,7 @@ async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    // The classic format is Prometheus's text format from before OpenMetrics.
     let wants_classic_format = accepted
         .is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"));
     if wants_classic_format {

@@ -6,7 +6,8 @@ use quorate_engine::MEMORY_BYTES_CEILING;
 pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
     &[("raft", "checkpoint-interval", "consistency-check-interval")];
 
-/// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
+/// Largest `genesis.memory-max` that a configuration may have. Release 0.1.0 allowed this much, although a module's
+/// instance gets less: see [`usable_memory`].
 pub(crate) const MEMORY_MAX_GIB: u64 = 4;
 
 /// Lowers a `memory-max` of 0.1.0 to the memory that an instance can get.

@@ -50,15 +50,15 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Node {
-    /// At least 1, unique in the cluster, and never used again with another data directory. See
+    /// At least 1, unique in the cluster, and never used again with a different data directory. See
     /// [`Config::node_id`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// A stable position in the cluster, from 1 to 999, instead of `id`. With an empty data directory, the node
-    /// replaces the former node of this seat.
+    /// A stable position in the cluster, from 1 to 999, instead of `id`. With an empty data directory, the node gets a
+    /// new id, and replaces the former node of this seat. Seat 2 has the ids 2, 1002 and so on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seat: Option<u64>,
-    /// The name that version-1 clients see; see [`Config::node_name`]. At most 255 bytes.
+    /// The name that clients of protocol version 1 see; see [`Config::node_name`]. At most 255 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// All data of the node. Created if it does not exist.
@@ -100,7 +100,7 @@ pub struct Listen {
     /// port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<SocketAddr>,
-    /// Without an identity: allows addresses that other servers can reach.
+    /// Allows addresses that other servers can reach, although `security.identity` is not set, so nothing is encrypted.
     pub insecure: bool,
 }
 
@@ -114,7 +114,7 @@ pub struct Security {
     pub identity: Option<PathBuf>,
     /// With an identity: also accepts clients without encryption.
     pub plain_clients: bool,
-    /// With an identity: admits only the file `clients`, and ignores the replicated list.
+    /// With an identity: admits only the clients in its file `clients`, and ignores the replicated list of clients.
     pub file_only: bool,
 }
 
@@ -122,7 +122,7 @@ pub struct Security {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Cluster {
-    /// While the cluster forms, nodes with another name are refused. At most 64 bytes.
+    /// While the cluster forms, nodes with a different cluster name are refused. At most 64 bytes.
     pub name: String,
     /// The nodes that form the cluster, including this one, with their addresses for other nodes.
     /// If members have moved, the others look for them at these addresses.
@@ -130,7 +130,7 @@ pub struct Cluster {
     /// Allows a node without data and without an invitation to form a new cluster. Otherwise it waits for
     /// `quorate cluster form`.
     pub form: bool,
-    /// An invitation to a running cluster. Ignored once the node has data.
+    /// An invitation to a running cluster, from `quorate cluster token`. Ignored once the node has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinToken>,
 }
@@ -204,9 +204,13 @@ pub struct Users {
     /// configuration file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<PathBuf>,
+    /// This limit and the next three are for one user on one node.
     pub commands_per_second: u32,
+    /// Running requests.
     pub requests_max: u32,
+    /// Streams with live queries.
     pub streams_max: u32,
+    /// Longest body of a request.
     pub body_max: Size,
     /// Accepts tokens such as `dev:ann`, with which anybody can be anybody. Only `quorate dev` sets it: no file or
     /// variable can.
@@ -215,6 +219,7 @@ pub struct Users {
 }
 
 impl Users {
+    /// Returns the options for the HTTP API. The caller must add `http.visitors`, which is in a different table.
     pub fn options(&self) -> UserOptions {
         let provider = match (&self.issuer, &self.audience) {
             (Some(issuer), Some(audience)) => Some(Provider {
@@ -263,7 +268,7 @@ pub struct Genesis {
     pub sessions_max: u32,
     /// Responses cached for one session. 1 to 4096.
     pub requests_in_flight_per_session: u32,
-    /// Fuel for one command. 1 000 000 to 1 000 000 000 000.
+    /// Fuel for one command, a measure of executed WebAssembly instructions. 1 000 000 to 1 000 000 000 000.
     pub fuel_per_command: u64,
     /// Memory of one module instance. 1 MiB to 4 GiB, in whole pages of 64 KiB. More than 1 GiB has
     /// no effect.
@@ -290,8 +295,8 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Returns the configured id, or that of the invitation. A node without both has the id in its
-    /// data directory, or 1 if it has no data.
+    /// Returns the configured id, or that of the invitation. Returns `None` if there is neither. The node then keeps
+    /// the id in its data directory, or begins with [`Config::first_id`].
     pub fn node_id(&self) -> Option<u64> {
         self.node.id.or_else(|| self.cluster.join.as_ref().map(|token| token.node))
     }
@@ -306,19 +311,26 @@ impl Config {
         self.node.data_dir.join(quorate_storage::log::FILE).exists()
     }
 
-    /// Returns the configured name, or `node-<id>`. All nodes of a seat have the name of its first one.
+    /// Returns the configured name, or `node-<id>`. With a seat, it is `node-<seat>`, and so outlasts the ids.
     pub fn node_name(&self, id: u64) -> String {
         let id = self.node.seat.unwrap_or(id);
         self.node.name.clone().unwrap_or_else(|| format!("node-{id}"))
     }
 
-    /// Returns the address that other nodes are told to use: `advertise-raft`, or else `raft`. The
-    /// entry in `cluster.peers` replaces `raft` if the entry is a name, or if `raft` is 0.0.0.0.
+    /// Returns the address that other nodes are told to use. It is the first of these that applies:
+    ///
+    /// 1. `listen.advertise-raft`.
+    /// 2. This node's entry in `cluster.peers`, if that is a DNS name, or if `listen.raft` is 0.0.0.0.
+    /// 3. `listen.raft`.
     pub fn raft_endpoint(&self, id: u64) -> Endpoint {
+        if let Some(advertised) = &self.listen.advertise_raft {
+            return advertised.clone();
+        }
         let bound = Endpoint::from(self.listen.raft.0);
-        let peer = self.cluster.peers.0.get(&self.node.seat.unwrap_or(id));
-        let peer = peer.filter(|peer| bound.0.is_unspecified() || !peer.0.is_numeric());
-        self.listen.advertise_raft.clone().or_else(|| peer.cloned()).unwrap_or(bound)
+        match self.cluster.peers.0.get(&self.node.seat.unwrap_or(id)) {
+            Some(peer) if bound.0.is_unspecified() || !peer.0.is_numeric() => peer.clone(),
+            _ => bound,
+        }
     }
 
     /// Returns the address that clients are told to use.
@@ -420,7 +432,7 @@ impl Default for Users {
             commands_per_second: limits.commands_per_second,
             requests_max: limits.requests as u32,
             streams_max: limits.streams as u32,
-            body_max: Size::kib(limits.body_bytes as u64 >> 10),
+            body_max: Size::kib(limits.body_bytes as u64 / 1024),
             accepts_test_users: false,
         }
     }

@@ -28,21 +28,29 @@ pub(crate) const NO_CLUSTER: [u8; 16] = [0; 16];
 #[derive(Debug, Clone)]
 pub(crate) struct NodeContext {
     pub(crate) settings: Arc<Settings>,
+    /// The clock, random numbers, tasks and threads, real or simulated.
     pub(crate) driver: Driver,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) log: LogStore,
     pub(crate) state: StateStore,
+    /// Tells whether the disk is low on space.
     pub(crate) reserve: Reserve,
+    /// The operations that `quorate repair skip` has told this node to skip.
     pub(crate) skips: Skips,
     pub(crate) consensus: Consensus,
+    /// Compiles and instantiates modules.
     pub(crate) modules: Arc<dyn Modules>,
+    /// The ids of this node and of its cluster.
     pub(crate) local_node: LocalNode,
+    /// Records contacts with a different cluster that uses the addresses of this one.
     pub(crate) other_cluster: OtherCluster,
     pub(crate) health_signs: Arc<HealthSigns>,
     pub(crate) client_socket: Arc<dyn ClientSocket>,
+    /// Connects to the other nodes.
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) apply_status: Arc<ApplyStatus>,
     pub(crate) metrics: Arc<Metrics>,
+    /// Setting a fault here stops the node.
     pub(crate) failure: Arc<NodeFailure>,
 }
 

@@ -27,7 +27,7 @@ const DIFFERS_FILE: &str = "state.differs";
 
 /// Marks a data directory to which a snapshot is being restored.
 pub(crate) const RESTORING_FILE: &str = "restoring";
-/// Marks a node that has formed a cluster at the address of a member of another one.
+/// Marks a node that has formed a cluster at an address where a different cluster has a member.
 pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 
 /// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
@@ -88,8 +88,8 @@ pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, StartError> {
     Ok(log::identity(disk)?.map(|identity| identity.node))
 }
 
-/// Removes the files of a node that has only waited for a cluster, so that the directory can get another
-/// identity. Files with a cluster, a vote or an entry stay.
+/// Removes the files of a node that has only waited for a cluster, so that the directory can get a different
+/// node id. Files with a cluster, a vote or an entry stay.
 ///
 /// # Errors
 /// If the files cannot be read, or do not belong together.
@@ -105,7 +105,7 @@ pub(crate) async fn remove_unused(driver: &Driver, disk: &Arc<dyn Disk>) -> Resu
     state.close().await;
     log.close().await.map_err(io::Error::other)?;
     if is_unused {
-        // The log comes last, because a state without a log is refused.
+        // Remove the log last. A crash in between must not leave a state without a log, which `open` refuses.
         for name in [STATE_FILE, log::END_FILE, LOG_FILE] {
             disk.remove(name)?;
         }
@@ -129,6 +129,7 @@ pub(crate) async fn open(
     }
     let observer: Arc<dyn CommitObserver> = Arc::new(CommitTimes(Arc::clone(metrics)));
     let log = LogStore::open(driver, &**disk, expected, tuning.log.clone(), Some(observer))?;
+    // The state asks the log how far it is on disk, so that a flush never gets ahead of the log.
     let durability = Arc::new(log.clone());
     let state = StateStore::open(
         Arc::clone(disk),
@@ -137,6 +138,7 @@ pub(crate) async fn open(
         log.identity(),
         tuning.state.clone(),
     )?;
+    // Normally the log has every entry that the state has applied. Only a snapshot may put the state ahead of the log.
     let last = log.bounds().last;
     if let Some(applied) = state.applied()
         && last.is_none_or(|last| last.index < applied.index)
@@ -145,7 +147,8 @@ pub(crate) async fn open(
             let last = last.map_or(0, |last| last.index);
             return Err(StartError::StateAhead { applied: applied.index, last });
         }
-        // The process ended after it had installed a snapshot, and before it purged the log.
+        // The process ended after it had installed a snapshot, and before it purged the log. Purge it now. The *purge
+        // floor* is the last entry that the log may drop, because the state on disk has its effects.
         log.set_purge_floor(applied.index).await?;
         log.purge(applied).await?;
     }
@@ -155,7 +158,7 @@ pub(crate) async fn open(
     Ok((log, state))
 }
 
-/// Measures the commits of the log.
+/// Records the duration of each write transaction of the log, as a metric.
 #[derive(Debug)]
 struct CommitTimes(Arc<Metrics>);
 

@@ -23,7 +23,7 @@ struct Failpoint {
     text: Arc<str>,
 }
 
-/// Adds the failpoint of the environment to `modules`.
+/// Wraps `modules` so that their calls fail as the environment variable says. Without it, returns them unchanged.
 ///
 /// # Errors
 /// If the value of the variable is invalid.
@@ -65,7 +65,8 @@ impl Instance for FailingInstance {
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
         let text = self.failpoint.text.as_bytes();
-        if !text.is_empty() && input.windows(text.len()).any(|window| window == text) {
+        let has_text = !text.is_empty() && input.windows(text.len()).any(|window| window == text);
+        if has_text {
             match self.failpoint.kind {
                 FailureKind::Panic => panic!("the failpoint"),
                 FailureKind::Hang => {

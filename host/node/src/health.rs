@@ -33,7 +33,8 @@ pub(crate) struct HealthSigns {
     pub(crate) reached: Mutex<BTreeSet<NodeId>>,
     /// The reason why this node belongs to no cluster yet.
     pub(crate) obstacle: Mutex<Option<String>>,
-    /// For each seat that is not open: the last time at which a node asked this leader for it.
+    /// The seats (stable positions in the cluster) that no operator has opened, each with the last time at which a new
+    /// node asked this leader for it.
     pub(crate) closed_seats: Mutex<BTreeMap<u64, Instant>>,
     /// The cluster has as many sessions as its limit allows.
     pub(crate) has_sessions_max: AtomicBool,
@@ -54,6 +55,7 @@ pub(crate) struct Verdict {
 /// The reason why a node is unhealthy. If several apply, the verdict has the first one.
 #[derive(Debug)]
 pub(crate) enum Problem {
+    /// The node has had a fatal error, and is stopping.
     Failed,
     NoCluster {
         obstacle: Option<String>,
@@ -81,9 +83,11 @@ pub(crate) enum ClientLimit {
     Sessions,
 }
 
-/// A leader is healthy if a majority has acknowledged it within the longest election timeout. Any other node must have
-/// heard the leader within that time. It must also reach a majority itself, because a leader that has lost its majority
-/// keeps sending heartbeats.
+/// Returns the health of this node now. If the node has a majority, also clears [`HealthSigns::lost_majority`].
+///
+/// A leader is healthy if a majority has acknowledged it within the longest election timeout. A follower must have
+/// heard the leader within that time. That alone is not enough, because a leader that has lost its majority keeps
+/// sending heartbeats. So a follower must also reach a majority itself.
 pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     let leader = node.consensus.recent_leader(node.settings.timing.election_max);
     let answering = answering_members(node, leader);
@@ -95,7 +99,8 @@ pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     };
     let has_majority = voters.is_quorum(|voter| answering.contains(voter));
     if has_majority {
-        // `report` would clear this only in its next round. A node that has said "ready" must accept requests at once.
+        // The HTTP API refuses requests while `lost_majority` is set. The task `report` clears it too, but only in its
+        // next round. A node that reports itself ready must accept requests at once.
         node.health_signs.lost_majority.send_if_modified(|message| message.take().is_some());
     }
 
@@ -152,8 +157,10 @@ fn reached_client_limit(node: &NodeContext) -> Option<ClientLimit> {
     None
 }
 
-/// Returns the reason if this node should have a vote, but has none. Until it has its vote, no other voter may be
-/// stopped. A spare node needs no vote.
+/// Returns the reason if this node should have a vote, but has none. `/readyz` then fails, because no other voter may
+/// be stopped until this node has its vote.
+///
+/// A planned member that replaces nobody needs no vote: it may be a spare learner.
 pub(crate) fn missing_vote(node: &NodeContext) -> Option<String> {
     let voters = node.consensus.status().voters;
     if voters.contains(node.id()) && !voters.is_joint() {

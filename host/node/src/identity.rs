@@ -37,7 +37,7 @@ pub const TOKEN: &str = "token";
 /// File with the clients that may connect.
 pub const CLIENTS: &str = "clients";
 
-/// Longest file that is read, in bytes.
+/// Maximum size of each of these files.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The hint for a damaged file.
@@ -54,7 +54,7 @@ pub struct IdentityError {
 }
 
 /// Checks that a node could start with this identity at `now_us`, in microseconds since the Unix epoch. `node` is
-/// `None` if the id is not known yet.
+/// `None` if the id is not known yet. With `seat`, the setting `node.seat`, the certificate must be for that seat.
 ///
 /// # Errors
 /// Those of [`NodeIdentity::start`].

@@ -34,5 +34,5 @@ pub use tasks::access::FollowedAccess;
 pub use tasks::formation::{Formation, Obstacle};
 pub use tasks::members::Members;
 
-/// Stack of each thread in a node's runtime, in bytes. The threads run queries.
+/// Stack size that each thread of a node's runtime needs, because these threads run the module's queries.
 pub use quorate_engine::THREAD_STACK_BYTES;

@@ -35,7 +35,7 @@ use crate::start::file_descriptors::ConnectionLimits;
 use crate::start::listeners::Listeners;
 use crate::start::resources::NodeResources;
 
-/// Events of clients that wait for the gateway.
+/// Capacity of the queue from the client connections to the gateway.
 const CLIENT_EVENTS_MAX: usize = 1024;
 /// Time that a graceful stop waits for another leader.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
@@ -47,6 +47,7 @@ const TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Node {
     group: Arc<RaftGroup>,
+    /// Answers the calls of other nodes.
     peer_service: Arc<RunningService>,
     client_address: SocketAddr,
     raft_address: SocketAddr,
@@ -54,18 +55,19 @@ pub struct Node {
     admin_state: Arc<AdminState>,
     /// Serves probes and monitoring without encryption.
     health: Option<HttpServer>,
-    /// Serves programs in any language.
+    /// The HTTP API for clients, if `listen.http` is set.
     http: Option<HttpServer>,
     /// Ends the streams and waiting requests of the HTTP API.
     stop_http: watch::Sender<bool>,
     client_socket: ZmtpClientSocket,
+    /// Tells `tasks` to end.
     stop: watch::Sender<bool>,
     tasks: Vec<TaskHandle>,
 }
 
 impl Node {
     /// Opens the data directory, binds the addresses, applies the committed entries, and begins to
-    /// take part in the cluster. Modules are compiled by `compiler`, or in this process.
+    /// take part in the cluster. Modules are compiled by `compiler`, or without one in this process.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left running.
@@ -87,6 +89,7 @@ impl Node {
         let tls = identity.as_ref().map(|identity| identity.tls.clone());
         let curve = identity.as_ref().map(|identity| identity.curve.clone());
 
+        // Bind the ports for other nodes and for ZeroMQ clients.
         let listeners = Listeners { config: &config, driver: &driver, identity: identity.as_ref() };
         let incoming = listeners.nodes()?;
         let raft_address = incoming.address();
@@ -94,11 +97,12 @@ impl Node {
         let connections = ConnectionLimits::reserve(&config);
         let (zmtp_server, connection_events) = listeners.clients(connections.clients)?;
         let client_address = zmtp_server.local_address();
-        let (events, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
-        let local = LocalConnections::new(&events, driver.clone());
+        // The gateway has one queue for the events of all clients: those on a socket, and those in this process.
+        let (event_sender, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
+        let local = LocalConnections::new(&event_sender, driver.clone());
         let client_socket = ZmtpClientSocket { server: zmtp_server.clone(), local };
 
-        // The admin API starts first, so that operators can follow a long replay of the log.
+        // The HTTP servers start before the Raft group, so that operators can follow a long replay of the log.
         let metrics = Arc::new(Metrics::new());
         let apply_status = Arc::new(ApplyStatus::default());
         let admin_state = AdminState::new(
@@ -120,6 +124,7 @@ impl Node {
             admin_state.http.get_or_init(|| Arc::downgrade(api));
         }
 
+        // Start the Raft group. Until it runs, `peer_service` refuses the calls of other nodes.
         let settings =
             Settings::from_config(node, &config, client_address, raft_address, admin.address());
         let environment = Environment {
@@ -137,42 +142,35 @@ impl Node {
         };
         let peer_service = Arc::new(RunningService::default());
         let service = peer_service.clone();
-        let serving = incoming.serve(service, tls, driver.clone(), stopping.clone());
-        let serving = driver.task(serving);
+        let peer_task = driver.task(incoming.serve(service, tls, driver.clone(), stopping.clone()));
         let group = Arc::new(RaftGroup::start(settings, environment).await?);
+
+        // Hand the running group to the servers, which have been waiting for it.
         peer_service.set(Some(group.service()));
         if let Some(identity) = &identity {
+            // The servers check their clients against the replicated access list.
             identity.follow_list(group.access().list.clone(), &driver);
         }
         admin_state.set_started(Arc::clone(&group));
         let cluster_key = curve.clone().map(|curve| -> ClusterKey {
             Arc::new(move || curve.borrow().cluster_keys.first().cloned())
         });
-        let http = api.map(|(server, api)| {
-            api.set_started(Cluster {
-                driver: driver.clone(),
-                consensus: group.consensus().clone(),
-                converter: group.converter().clone(),
-                queries: group.queries().clone(),
-                live_queries: group.live_queries().clone(),
-                state: group.state().clone(),
-                apply_status: Arc::clone(group.apply_status()),
-                lost_majority: group.lost_majority(),
-                key: cluster_key,
-                local_connections: Some(Arc::clone(&client_socket.local)),
-                transport: None,
-            });
-            server
-        });
+        let mut http = None;
+        if let Some((server, api)) = api {
+            api.set_started(cluster_for_http(&group, &driver, cluster_key, &client_socket));
+            http = Some(server);
+        }
 
-        let caller_with = move |key: &PublicKey| curve.as_ref()?.borrow().caller(key);
+        // Pass the events of ZeroMQ connections to the gateway. A connection's public key identifies its client.
+        let find_caller = move |key: &PublicKey| curve.as_ref()?.borrow().caller(key);
         let forwarding =
-            zmtp_client_socket::forward(zmtp_server, connection_events, events, caller_with);
+            zmtp_client_socket::forward(zmtp_server, connection_events, event_sender, find_caller);
         let mut tasks = vec![
-            serving,
+            peer_task,
             driver.task(forwarding),
             driver.task(tick_epochs(driver.clone(), engine, stopping.clone())),
         ];
+        // The leader proxy forwards each of its connections to the client port of the current leader.
         if let Some(proxy) = proxy {
             let consensus = group.consensus().clone();
             let leadership = consensus.watch_leadership();
@@ -210,12 +208,12 @@ impl Node {
         self.admin.address()
     }
 
-    /// Tells operators that this process keeps an archive in `directory`. Later calls have no effect.
+    /// Tells operators that this process keeps a backup archive in `directory`. Later calls have no effect.
     pub fn announce_archive(&self, directory: String) {
         let _ = self.admin_state.archive.set(directory);
     }
 
-    /// Address for programs in any language, if the configuration has one.
+    /// Address of the HTTP API for clients, if the configuration has one.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(HttpServer::address)
     }
@@ -236,12 +234,13 @@ impl Node {
     pub fn failed(&self) -> BoxFuture<'_, Fault> {
         Box::pin(async {
             let fault = self.group.failure().ready_to_exit().await;
+            // If the node has failed because its data differs, wait until monitoring has seen that.
             self.admin_state.show_mismatch_to_monitoring().await;
             fault
         })
     }
 
-    /// Waits until the leader has given this node, which has no data, the next id of its seat. Then call
+    /// Waits until the leader has given this node, which has no data, a new id for its position `node.seat`. Then call
     /// [`Node::shutdown`], and start the node again. Cancel-safe.
     pub fn admitted(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.group.formation().admitted())
@@ -281,8 +280,31 @@ impl Node {
     }
 }
 
+/// Collects the parts of this node that the HTTP API needs. `key` returns the CURVE key with which the API connects to
+/// the leader.
+fn cluster_for_http(
+    group: &RaftGroup,
+    driver: &Driver,
+    key: Option<ClusterKey>,
+    client_socket: &ZmtpClientSocket,
+) -> Cluster {
+    Cluster {
+        driver: driver.clone(),
+        consensus: group.consensus().clone(),
+        converter: group.converter().clone(),
+        queries: group.queries().clone(),
+        live_queries: group.live_queries().clone(),
+        state: group.state().clone(),
+        apply_status: Arc::clone(group.apply_status()),
+        lost_majority: group.lost_majority(),
+        key,
+        local_connections: Some(Arc::clone(&client_socket.local)),
+        transport: None,
+    }
+}
+
 /// Passes the calls of other nodes to the running node. Refuses them before it has started and
-/// after it has stopped, because a call without an answer waits for its timeout.
+/// after it has stopped, because the caller would otherwise wait for its timeout.
 #[derive(Debug, Default)]
 struct RunningService(Mutex<Option<Arc<dyn Service>>>);
 
@@ -315,7 +337,7 @@ impl Service for RunningService {
     }
 }
 
-/// Advances the epoch of the engine, which ends queries at their deadlines.
+/// Advances wasmtime's epoch, the counter by which the engine interrupts a query at its deadline.
 async fn tick_epochs(driver: Driver, engine: Arc<Engine>, mut stopping: watch::Receiver<bool>) {
     loop {
         tokio::select! {

@@ -47,7 +47,7 @@ use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
 use crate::tasks::{disk_watch, election_log, leadership, migration_steps};
 
-/// Time for consensus to stop. Then the apply loop must drop its queue.
+/// Time for consensus to stop. After that, the apply loop is told to drop its queue.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
 /// Time for the apply loop to finish its entry. Modules run out of fuel much earlier.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
@@ -59,8 +59,11 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 pub struct RaftGroup {
     pub(crate) node: NodeContext,
     members: Members,
+    /// Brings a node without data into a cluster.
     formation: Formation,
+    /// Converts payloads from and to JSON.
     converter: Converter,
+    /// The replicated list of clients.
     access: FollowedAccess,
     queries: Queries,
     live_queries: LiveQueries,
@@ -101,6 +104,8 @@ impl RaftGroup {
         let Environment {
             driver, client_socket, client_events, engine, genesis, module_log, ..
         } = environment;
+
+        // The parts that serve other nodes.
         let members = Members {
             node: node.clone(),
             announced: peers.announced.clone(),
@@ -111,6 +116,8 @@ impl RaftGroup {
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
         let peer_service = peer_service(&members, formation.clone(), loader.clone());
+
+        // The parts that serve clients.
         let function_metrics =
             FunctionMetrics::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
@@ -133,6 +140,8 @@ impl RaftGroup {
             metrics: Arc::clone(&node.metrics),
             options: node.settings.gateway.clone(),
         });
+
+        // The part that serves deployments.
         let module_manager = ModuleManager::new(ManagerDeps {
             driver: driver.clone(),
             consensus: node.consensus.clone(),
@@ -150,6 +159,8 @@ impl RaftGroup {
             local_node: node.local_node.clone(),
             transport: Arc::clone(&node.transport),
         });
+
+        // The background tasks. `stop_tasks` ends them.
         let maintenance = Maintenance {
             node: node.clone(),
             kept_log: peers.kept,
@@ -208,6 +219,7 @@ impl RaftGroup {
         &self.node.state
     }
 
+    /// Returns the monitor of the free disk space.
     pub fn reserve(&self) -> &Reserve {
         &self.node.reserve
     }
@@ -234,7 +246,8 @@ impl RaftGroup {
         health::verdict(&self.node).into()
     }
 
-    /// Returns the problem of the verdict while this node has lacked a majority for longer than an election takes.
+    /// Watches for a lost majority. The value is an explanation while this node has lacked a majority for longer than
+    /// an election takes, and otherwise `None`.
     pub fn lost_majority(&self) -> tokio::sync::watch::Receiver<Option<String>> {
         self.node.health_signs.lost_majority.subscribe()
     }
@@ -289,10 +302,10 @@ impl RaftGroup {
         self.peer_service.clone()
     }
 
-    /// Waits until the cluster has a leader and genesis is complete here. If this node leads, also
-    /// waits until it serves clients. Cancel-safe.
+    /// Waits until the cluster has a leader, and this node has applied *genesis*: the first entries, with the limits
+    /// and the first module. If this node leads, also waits until it serves clients. Cancel-safe.
     pub async fn ready(&self) {
-        const STEP: Duration = Duration::from_millis(20);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
         loop {
             let has_leader = self.health().leader.is_some();
             let is_genesis_complete =
@@ -300,7 +313,7 @@ impl RaftGroup {
             if has_leader && is_genesis_complete && !self.leads_without_serving() {
                 return;
             }
-            self.node.driver.sleep(STEP).await;
+            self.node.driver.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -314,7 +327,8 @@ impl RaftGroup {
     /// most `time_max`.
     pub fn transfer_leadership(&self, time_max: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            leadership::transfer(&self.node, time_max, |_| true).await;
+            let any_successor = |_| true;
+            leadership::transfer(&self.node, time_max, any_successor).await;
         })
     }
 
@@ -336,25 +350,29 @@ impl RaftGroup {
                 Err(Fault::new("the node is still applying an entry"))
             }
         };
-        let close = async {
+        let close_files = async {
             state.clone().close().await;
             log.close().await
         };
         if let Some(fault) = self.fault() {
-            let close = async {
+            // A failed node closes its files as well as it can, and reports only its first failure.
+            let clean_up = async {
                 if fault.poison.is_some() {
-                    // `quorate repair skip` must see every entry that this node has applied.
+                    // Applying an operation has panicked. `quorate repair skip` works on the files, and must find
+                    // every earlier entry applied there.
                     let _ = state.flush_memtable().await;
                 }
-                let _ = close.await;
+                let _ = close_files.await;
                 let disk = Arc::clone(disk);
+                // After a failed write, the page cache may have data that is not on the disk. The next start must not
+                // read that data.
                 let drop_caches = move || {
                     [data_dir::LOG_FILE, data_dir::STATE_FILE].map(|name| disk.drop_cache(name))
                 };
                 driver.blocking(drop_caches).await
             };
             tokio::select! {
-                _ = close => {}
+                _ = clean_up => {}
                 // A call to a failed disk may never return.
                 () = driver.sleep(CLOSE_TIME_MAX) => {
                     tracing::warn!("the files did not close in time");
@@ -363,7 +381,7 @@ impl RaftGroup {
             return Err(fault);
         }
         let flushed = state.flush_memtable().await;
-        let closed = close.await;
+        let closed = close_files.await;
         stopped?;
         flushed.map_err(|fault| Fault::new(format!("cannot flush the state: {fault}")))?;
         closed.map_err(|error| Fault::new(format!("cannot close the log: {error}")))
@@ -381,14 +399,14 @@ impl RaftGroup {
         self.gateway.stop();
         let mut apply_loop = self.apply_loop.lock().await;
         let stopped = {
-            let stop = self.consensus().stop();
-            tokio::pin!(stop);
+            let stop_consensus = self.consensus().stop();
+            tokio::pin!(stop_consensus);
             tokio::select! {
-                stopped = &mut stop => stopped,
+                stopped = &mut stop_consensus => stopped,
                 () = self.node.driver.sleep(CONSENSUS_STOP_TIME) => {
-                    // openraft may wait for an entry that cannot be applied.
+                    // openraft may be waiting for an entry that cannot be applied. Ending the apply loop releases it.
                     apply_loop.stop();
-                    stop.await
+                    stop_consensus.await
                 }
             }
         };
@@ -404,7 +422,7 @@ impl RaftGroup {
     }
 }
 
-/// Also returns the task that runs the live queries.
+/// Returns the handle for subscribing to live queries, and the task that runs them.
 fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture<'static, ()>) {
     let deps = LiveQueryDeps {
         driver: node.driver.clone(),
@@ -427,7 +445,7 @@ fn peer_service(members: &Members, formation: Formation, loader: Loader) -> Peer
     let settings = &node.settings;
     let members_for_joins = members.clone();
     let members_for_seats = members.clone();
-    let genesis = formation.genesis_hash;
+    let genesis_hash = formation.genesis_hash;
     PeerService::new(PeerServiceDeps {
         consensus: node.consensus.clone(),
         local_node: node.local_node.clone(),
@@ -460,12 +478,13 @@ fn peer_service(members: &Members, formation: Formation, loader: Loader) -> Peer
         introduction: Introduction {
             name: node.local_node.name(),
             cluster: node.local_node.cluster(),
-            genesis,
+            genesis: genesis_hash,
             client: settings.member.client.clone(),
             admin: settings.member.admin.clone(),
             cluster_name: settings.cluster_name.clone(),
             node_name: settings.member.name.clone(),
             peers: settings.peers.clone(),
+            // These two describe the caller, so the service fills them in for each call.
             held: DurableLogEnd::default(),
             is_removed: false,
         },

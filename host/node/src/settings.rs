@@ -24,8 +24,8 @@ use crate::config::{Config, JoinToken};
 use crate::modules::ModuleLog;
 use crate::start::memory_budget;
 
-/// Size of the file that is deleted before the disk is full. A flush and the log then fit into the
-/// free space.
+/// Size of the *reserve*, a file that only holds back disk space. When the disk is nearly full, the node deletes this
+/// file, so that a flush and the log still fit.
 const RESERVE_BYTES: u64 = 64 << 20;
 
 /// The configuration of a node.
@@ -33,12 +33,12 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub struct Settings {
     /// Id of this node.
     pub node: NodeId,
-    /// Without data, the node asks its peers for the next id of this seat.
+    /// A stable position in the cluster. Without data, the node asks its peers for a new id in this position.
     pub seat: Option<u64>,
-    /// While the cluster forms, nodes with another cluster name are refused.
+    /// While the cluster forms, nodes with a different cluster name are refused.
     pub cluster_name: String,
-    /// Name and addresses of this node. The incarnation is ignored, because it comes from the data
-    /// directory.
+    /// Name and addresses of this node. Its `incarnation`, the random id of the data directory, is
+    /// ignored here.
     pub member: Member,
     /// Addresses of the nodes that form the cluster. This node may be among them.
     pub peers: BTreeMap<NodeId, String>,
@@ -49,15 +49,15 @@ pub struct Settings {
     pub timing: Timing,
     /// Log kept for followers that are behind.
     pub log_keep_bytes: u64,
-    /// Size of the file that is deleted before the disk is full. With 0 there is none.
+    /// Size of the file that holds back disk space for when the disk is nearly full. With 0 there is none.
     pub reserve_bytes: u64,
     pub gateway: quorate_gateway::Options,
     pub tuning: Tuning,
 }
 
 impl Settings {
-    /// Returns the settings for the configuration. If a configured port is 0, the operating system has
-    /// chosen one, and other nodes and clients must know that port.
+    /// Returns the settings for the configuration. `client`, `raft` and `admin` are the bound addresses. If a
+    /// configured port is 0, the operating system has chosen one, and other nodes and clients must know that port.
     pub(crate) fn from_config(
         node: NodeId,
         config: &Config,
@@ -113,15 +113,15 @@ impl Settings {
 /// Settings that operators cannot change. Tests set low limits, so that a short run reaches them.
 #[derive(Debug, Clone)]
 pub struct Tuning {
-    /// A purge leaves at least so many entries in the log.
+    /// A purge leaves at least this many entries in the log.
     pub log_entries_kept_min: u64,
-    /// Appends wait while this node has more committed entries to apply.
+    /// Appends wait while this node has more than this many committed entries to apply.
     pub apply_lag_max: u64,
-    /// With zero there are no consistency checks.
+    /// Interval at which the nodes compare their data. With zero, they never do.
     pub consistency_check_interval: Duration,
     /// Approximate size of the keys and values that a consistency check compares.
     pub consistency_check_bytes: usize,
-    /// A seat goes to a new data directory only after its node has been silent for so long.
+    /// A seat goes to a new data directory only after its node has been silent for this long.
     pub seat_silence: Duration,
     pub log: log::Config,
     pub state: state::Options,
@@ -155,6 +155,7 @@ pub struct Environment {
     pub engine: Arc<Engine>,
     /// Runs modules for log entries. Usually the engine, but tests can add failures.
     pub modules: Arc<dyn Modules>,
+    /// The limits and the first module of a new cluster.
     pub genesis: Arc<Genesis>,
     pub metrics: Arc<Metrics>,
     pub apply_status: Arc<ApplyStatus>,

@@ -9,8 +9,10 @@ use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::state::{Options, StateStore};
 use quorate_storage::{Identity, LogPosition, NoLog};
 
+/// The writes of one entry. `None` deletes the key.
 pub(crate) type Writes = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 
+/// The ids are arbitrary.
 const IDENTITY: Identity = Identity { cluster: [7; 16], node: 1, incarnation: [9; 16] };
 
 /// Opens a store that flushes only on request.
@@ -24,6 +26,7 @@ pub(crate) fn open(disk: &MemoryDisk) -> StateStore {
     StateStore::open(disk, driver, Arc::new(NoLog), IDENTITY, options).unwrap()
 }
 
+/// Returns the position of an entry. All entries have the same, arbitrary term.
 pub(crate) fn at(index: u64) -> LogPosition {
     LogPosition { term: 3, index }
 }

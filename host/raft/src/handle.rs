@@ -36,6 +36,7 @@ pub struct Consensus {
     failure: Arc<NodeFailure>,
     reports: PeerReports,
     last_appends: LastAppends,
+    /// The addresses of this node. [`Self::members`] shows them while the membership has none for it.
     own_addresses: Arc<Member>,
 }
 
@@ -50,7 +51,7 @@ impl fmt::Debug for Consensus {
 /// The leader that this node has heard of last. It may be gone: see [`Consensus::recent_leader`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The newest term on disk. A follower may already know the `leader` of a later term.
+    /// The term of the newest vote on disk. On a follower, `leader` may already be from a later term.
     pub term: u64,
     pub is_leader: bool,
     pub leader: Option<NodeId>,
@@ -60,7 +61,7 @@ pub struct Leadership {
 #[derive(Debug)]
 pub struct Proposal {
     bytes: Bytes,
-    /// Core level that the entry needs.
+    /// The feature level of `core` that the entry needs. The cluster reaches a level once all members support it.
     level: u32,
 }
 
@@ -164,6 +165,7 @@ impl NodeFailure {
             if let Some(fault) = first.borrow_and_update().clone() {
                 return fault;
             }
+            // This never happens, because `self` owns the sender.
             if first.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -182,7 +184,7 @@ pub struct PeerReport {
     pub is_drained: bool,
 }
 
-/// The last report of each member. Cheap to clone. All clones are the same.
+/// The last report of each member. Clones share the reports.
 #[derive(Debug, Clone, Default)]
 pub struct PeerReports(Arc<Mutex<BTreeMap<NodeId, (PeerReport, Instant)>>>);
 
@@ -196,8 +198,8 @@ impl PeerReports {
         reports.insert(node, (report, at));
     }
 
-    /// Returns the last report, with the clock advanced to `now`.
-    fn of(&self, node: NodeId, now: Instant) -> Option<PeerReport> {
+    /// Returns the last report, with the clock advanced to `now`. Returns `None` if it is too old.
+    fn recent(&self, node: NodeId, now: Instant) -> Option<PeerReport> {
         let reports = self.0.lock();
         let (report, at) = *reports.get(&node)?;
         let age = now.saturating_duration_since(at);
@@ -215,7 +217,7 @@ impl LastAppends {
         self.0.lock().insert(from, at);
     }
 
-    fn of(&self, node: NodeId) -> Option<Instant> {
+    fn last_from(&self, node: NodeId) -> Option<Instant> {
         self.0.lock().get(&node).copied()
     }
 }
@@ -229,13 +231,17 @@ impl Consensus {
         reports: PeerReports,
         own_addresses: Arc<Member>,
     ) -> Self {
-        // Other metrics change with each entry, and would wake this task each time.
+        // A task copies each change of the leadership from openraft to `leadership`. It watches only `server_metrics`,
+        // because the full metrics change with each entry, and would wake it each time.
         let mut metrics = raft.server_metrics();
         let (sender, leadership) = watch::channel(leadership_of(&metrics));
         driver.task(async move {
             while metrics.changed().await.is_ok() {
-                let now = leadership_of(&metrics);
-                sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+                let current = leadership_of(&metrics);
+                sender.send_if_modified(|known| {
+                    let previous = std::mem::replace(known, current);
+                    previous != current
+                });
             }
         });
         let last_appends = LastAppends::default();
@@ -254,6 +260,7 @@ impl Consensus {
         self.check_level(proposal.level)?;
         let (responder, completed) = ProgressResponder::complete_only();
         let entry = EntryBytes(proposal.bytes);
+        // `ff` is "fire and forget": the call only queues the entry, and its result arrives at `completed`.
         self.raft.client_write_ff(entry, Some(responder)).await.map_err(|_| Stopped)?;
         Ok(Box::pin(async move {
             match completed.await {
@@ -264,7 +271,7 @@ impl Consensus {
         }))
     }
 
-    /// Checks the level of the applied state. Levels never fall, so it holds for a new entry, too.
+    /// Checks the level of the applied state. Levels never fall, so the result holds for a new entry, too.
     fn check_level(&self, needed: u32) -> Result<(), ProposeError> {
         if needed == levels::FIRST {
             return Ok(());
@@ -279,8 +286,10 @@ impl Consensus {
         }
     }
 
-    /// Proposes an operation that the node itself needs, and waits until it is applied here. Leaves
-    /// the replicated clock to the gateway, which knows the time of a majority.
+    /// Proposes an operation that the node itself needs, and waits until it is applied here.
+    ///
+    /// The entry has the time 0, which does not set the replicated clock. That is left to the gateway, which knows the
+    /// time of a majority.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -291,8 +300,10 @@ impl Consensus {
         self.propose_operations(0, vec![operation]).await
     }
 
-    /// Proposes an entry with several operations, as [`Self::propose_operation`] does. Only genesis
-    /// may set the replicated clock to `time_us`, because no session exists yet. Others pass 0.
+    /// Proposes an entry with several operations, as [`Self::propose_operation`] does.
+    ///
+    /// `time_us` sets the replicated clock. Only the first entries of a cluster may do that, because no session exists
+    /// yet that a wrong time could expire. Other callers pass 0.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -314,7 +325,7 @@ impl Consensus {
     pub async fn read_index(&self) -> Result<(), NotConfirmed> {
         let mut leadership = self.leadership.clone();
         let term = leadership.borrow_and_update().term;
-        let lost = leadership.wait_for(|now| !now.is_leader || now.term != term);
+        let deposed = leadership.wait_for(|current| !current.is_leader || current.term != term);
         tokio::select! {
             read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex) => match read {
                 Ok(confirmed) => {
@@ -328,7 +339,7 @@ impl Consensus {
                 }
                 Err(RaftError::APIError(_) | RaftError::Fatal(_)) => Err(NotConfirmed),
             },
-            _ = lost => Err(NotConfirmed),
+            _ = deposed => Err(NotConfirmed),
         }
     }
 
@@ -377,22 +388,25 @@ impl Consensus {
         if !metrics.state.is_leader() {
             return false;
         }
-        // A single voter is its own majority. A leader that has no vote any more is not.
+        // If this node is the only voter, it is its own majority. Counting the voters would not do, because a leader
+        // may have lost its vote.
         if metrics.membership_config.voter_ids().eq([metrics.id]) {
             return true;
         }
         metrics.last_quorum_acked.is_some_and(|acked| openraft::Instant::elapsed(&*acked) < age_max)
     }
 
-    /// Returns this node if a majority has acknowledged its leadership less than `age_max` ago, or the
-    /// leader whose last append is that recent.
+    /// Returns the leader, if there was a sign of it less than `age_max` ago.
+    ///
+    /// On the leader itself, the sign is an acknowledgement by a majority. On other nodes, it is an append or a
+    /// heartbeat from the leader.
     pub fn recent_leader(&self, age_max: Duration) -> Option<NodeId> {
         let Leadership { is_leader, leader, .. } = self.leadership();
         if is_leader {
             return leader.filter(|_| self.is_quorum_fresh(age_max));
         }
-        let heard = self.last_appends.of(leader?)?;
-        leader.filter(|_| self.driver.now().saturating_duration_since(heard) < age_max)
+        let heard_at = self.last_appends.last_from(leader?)?;
+        leader.filter(|_| self.driver.now().saturating_duration_since(heard_at) < age_max)
     }
 
     /// Returns the newest vote of this node. The log and the metrics may still have an older one.
@@ -414,8 +428,8 @@ impl Consensus {
         recent.map(|(node, _)| *node).collect()
     }
 
-    /// Returns the wall clocks of a majority of the voters, including this node. Returns `None` if
-    /// fewer clocks are known.
+    /// Returns the known wall clocks of the voters, or `None` if these are not a majority. `own_us` is the clock of
+    /// this node. The others come from recent [`PeerReport`]s.
     pub fn quorum_clocks_us(&self, own_us: u64) -> Option<Vec<u64>> {
         let now = self.driver.now();
         let (own, voters) = self.own_id_and_voters();
@@ -423,11 +437,11 @@ impl Consensus {
             if *node == own {
                 Some(own_us)
             } else {
-                self.reports.of(*node, now).map(|report| report.wall_us)
+                self.reports.recent(*node, now).map(|report| report.wall_us)
             }
         };
-        let is_known = voters.is_quorum(|node| clock(node).is_some());
-        is_known.then(|| voters.newest().iter().filter_map(clock).collect())
+        let knows_majority = voters.is_quorum(|node| clock(node).is_some());
+        knows_majority.then(|| voters.newest().iter().filter_map(clock).collect())
     }
 
     /// Returns the last reports of the other voters. Those without a recent report are missing.
@@ -435,10 +449,11 @@ impl Consensus {
         let now = self.driver.now();
         let (own, voters) = self.own_id_and_voters();
         let others = voters.all().into_iter().filter(|node| *node != own);
-        others.filter_map(|node| Some((node, self.reports.of(node, now)?))).collect()
+        others.filter_map(|node| Some((node, self.reports.recent(node, now)?))).collect()
     }
 
-    /// Returns true if so many other voters lack disk space that the rest is no quorum.
+    /// Returns true if the voters with room on their disks are not a quorum. This node, and any voter without a recent
+    /// report, counts as having room.
     pub fn lacks_quorum_with_room(&self) -> bool {
         let reports = self.voter_reports();
         let lacks_room = |node: &NodeId| reports.get(node).is_some_and(|report| !report.has_room);
@@ -547,7 +562,7 @@ impl Consensus {
     pub async fn stop(&self) -> Result<(), Fault> {
         let raft = self.raft.clone();
         let (done, ended) = oneshot::channel();
-        // Run the shutdown in its own task. If it were cancelled, openraft would take it for
+        // Run the shutdown in its own task. If it were cancelled, openraft would consider it
         // complete.
         let _detached = self.driver.task(async move {
             // The caller may have stopped waiting.
@@ -600,9 +615,9 @@ pub struct Status {
 impl Status {
     /// Returns the number of entries that a member lacks, as far as this leader knows.
     pub fn missing_entries(&self, node: NodeId) -> u64 {
-        let end = self.last_log_index.map_or(0, |last| last + 1);
+        let log_end = self.last_log_index.map_or(0, |last| last + 1);
         let matched = self.replicated.get(&node).copied().flatten();
-        end.saturating_sub(matched.map_or(0, |matched| matched + 1))
+        log_end.saturating_sub(matched.map_or(0, |matched| matched + 1))
     }
 }
 
@@ -617,4 +632,5 @@ fn leadership_of(
     }
 }
 
+/// The kind of channel through which openraft publishes its metrics.
 type MetricsWatch = <super::runtime::Runtime as openraft::AsyncRuntime>::Watch;

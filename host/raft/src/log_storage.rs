@@ -14,6 +14,7 @@ use super::encoding::{
 };
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
+/// Converts any range of log indexes to the form `start..end`.
 fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,

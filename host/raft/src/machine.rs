@@ -42,9 +42,9 @@ pub mod stopwatch;
 #[cfg(test)]
 mod machine_test;
 
-/// The stages of every 16th entry are measured.
+/// For one in this many entries, a [`Stopwatch`] measures how long each stage takes, for the metrics.
 const MEASURED_EACH: u64 = 16;
-/// Entries that wait in the queue of the apply loop. If there are more, openraft waits.
+/// Capacity of the queue of the apply loop. If it is full, openraft waits.
 const BACKLOG_MAX: usize = 64;
 
 /// Gets reports about applied entries. Must not block, because the apply thread calls it.
@@ -69,6 +69,7 @@ pub trait ApplyObserver: fmt::Debug + Send + Sync {
 pub struct Applier {
     pub state: StateStore,
     pub modules: Arc<dyn Modules>,
+    /// The operations that `quorate repair skip` has told this node to skip.
     pub skips: Skips,
     pub apply_status: Arc<ApplyStatus>,
     pub metrics: Arc<Metrics>,
@@ -87,7 +88,7 @@ impl Applier {
         self.apply(&entry).map(drop)
     }
 
-    /// Applies one entry.
+    /// Applies one entry. Returns `None` for a blank or membership entry, which has no operations.
     ///
     /// # Errors
     /// A fault, also if the code panics. The entry was not applied then.
@@ -133,6 +134,7 @@ impl Applier {
         }
     }
 
+    /// Runs the operations of an entry through `core`, adds their writes to the state, and tells the observer.
     fn apply_operations(&self, position: LogPosition, bytes: &[u8]) -> Result<AppliedEntry, Fault> {
         let began = self.driver.now();
         let index = position.index;
@@ -140,38 +142,44 @@ impl Applier {
         if !skips.is_empty() {
             tracing::warn!(index, ?skips, "skipping operations");
         }
-        let watch = index.is_multiple_of(MEASURED_EACH).then(|| Stopwatch::start(&self.driver));
-        let meter = watch.clone().map(|watch| Arc::new(watch) as Arc<dyn Meter>);
+        // There are two measurements. The stopwatch times all stages, but only of some entries: `core` reports its
+        // stages through `meter`, and the wrapped view reports the reads.
+        let stopwatch = index.is_multiple_of(MEASURED_EACH).then(|| Stopwatch::start(&self.driver));
+        let meter = stopwatch.clone().map(|stopwatch| Arc::new(stopwatch) as Arc<dyn Meter>);
         let mut view: Arc<dyn StateView> = self.state.view();
-        if let Some(watch) = &watch {
-            view = watch.reading(view);
+        if let Some(stopwatch) = &stopwatch {
+            view = stopwatch.reading(view);
         }
-        let timer = ModuleTimer::default();
-        let modules = timer.wrap(&*self.modules, &self.driver);
+        // The module timer runs for every entry, and times only the calls of the module.
+        let module_timer = ModuleTimer::default();
+        let modules = module_timer.wrap(&*self.modules, &self.driver);
         let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
-        // Release the view before the commit. Otherwise the memtable would keep the old values.
+        // Release the view before the writes. Otherwise the memtable would keep the overwritten values for it.
         drop(view);
-        if let Some(watch) = watch {
-            watch.state(|| self.commit(position, &mut applied));
-            watch.stop(&self.metrics);
+        if let Some(stopwatch) = stopwatch {
+            stopwatch.state(|| self.store_result(position, &mut applied));
+            stopwatch.stop(&self.metrics);
         } else {
-            self.commit(position, &mut applied);
+            self.store_result(position, &mut applied);
         }
         let ended = self.driver.now();
         let elapsed = ended.saturating_duration_since(began);
         self.observer.entry_applied(bytes, &applied, elapsed)?;
-        self.count(&applied, elapsed);
+        self.update_metrics(&applied, elapsed);
         Ok(AppliedEntry {
             applied: Arc::new(applied),
             began,
             ended,
-            module_times: timer.take_times(),
+            module_times: module_timer.take_times(),
         })
     }
 
-    fn commit(&self, position: LogPosition, applied: &mut EntryResult) {
+    /// Adds the writes of an entry to the state, and begins the consistency check that it may ask for. Then publishes
+    /// the new hash of the state, and the step of a running migration.
+    fn store_result(&self, position: LogPosition, applied: &mut EntryResult) {
         let writes = std::mem::take(&mut applied.writes);
         self.commit_writes(position, writes, None);
+        // In a consistency check, all nodes compare this range of keys. They read it from the disk, after a flush.
         if let Some(range) = applied.consistency_check.take() {
             let flushed = self.state.start_check_flush();
             self.apply_status.consistency_checks().begin(applied.index, range, flushed);
@@ -180,19 +188,22 @@ impl Applier {
         self.apply_status.set_migration_step(applied.migration_step);
     }
 
+    /// Makes the writes of an entry visible in the state, in one step. This is not Raft's commit.
     fn commit_writes(
         &self,
         position: LogPosition,
         writes: BTreeMap<Vec<u8>, Option<Value>>,
         membership: Option<Membership>,
     ) {
+        // Live queries and the check of a deployment each have a collector of changed keys. `record` returns the
+        // collector's lock, which is held until the state has changed. So a reader sees both change together.
         let collectors = self.apply_status.changed_keys().each_ref();
-        let _committing =
+        let _collector_locks =
             collectors.map(|collector| collector.record(position.index, writes.keys()));
         self.state.commit(position, writes, membership);
     }
 
-    fn count(&self, applied: &EntryResult, elapsed: Duration) {
+    fn update_metrics(&self, applied: &EntryResult, elapsed: Duration) {
         let metrics = &self.metrics;
         metrics.proposals_applied.inc();
         if elapsed.as_millis() > 100 {
@@ -233,11 +244,11 @@ pub struct StateMachineAdapter {
     work: mpsc::Sender<Work>,
     applier: Applier,
     log: LogStore,
-    /// The last field is dropped last, after the state.
+    /// Must be the last field. Fields are dropped in order, so the handles of the state are gone before it.
     _alive: Alive,
 }
 
-/// Held by everything that can still change the state.
+/// Held by everything that can still change the state. Nothing is sent: the channel closes when all holders are gone.
 type Alive = mpsc::Sender<()>;
 
 /// Stops the apply loop after openraft has stopped.
@@ -270,9 +281,10 @@ impl StateMachineAdapter {
     ) -> (Self, impl Future<Output = ()> + Send + 'static, ApplyLoopHandle) {
         let (work, queue) = mpsc::channel(BACKLOG_MAX);
         let (stop, stopping) = watch::channel(false);
-        let (held, alive) = mpsc::channel(1);
-        let apply_loop = apply_loop(held.clone(), applier.clone(), failure, queue, stopping);
-        let adapter = Self { work, applier, log, _alive: held };
+        let (alive_sender, alive) = mpsc::channel(1);
+        let apply_loop =
+            apply_loop(alive_sender.clone(), applier.clone(), failure, queue, stopping);
+        let adapter = Self { work, applier, log, _alive: alive_sender };
         (adapter, apply_loop, ApplyLoopHandle { stop, alive })
     }
 }
@@ -284,8 +296,9 @@ async fn wait_for_stop(stopping: &mut watch::Receiver<bool>) {
     }
 }
 
+/// Applies the queued entries in order, and sends each result to openraft.
 async fn apply_loop(
-    // The first parameter is dropped last, after the state.
+    // Must be the first parameter. Parameters are dropped in reverse order, so `applier` is gone before it.
     _alive: Alive,
     applier: Applier,
     failure: Arc<NodeFailure>,
@@ -307,11 +320,13 @@ async fn apply_loop(
                 continue;
             }
         };
+        // Wait while the unflushed changes exceed their budget of disk space.
         tokio::select! {
             biased;
             () = applier.state.wait_for_disk_budget() => {}
             () = wait_for_stop(&mut stopping) => return,
         }
+        // A simulation lets time pass here.
         applier.driver.before_apply().await;
         match applier.apply(&queued.entry) {
             Ok(applied) => {
@@ -351,6 +366,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             let queued = Box::new(QueuedEntry { entry, responder });
             self.work.send(Work::Apply(queued)).await.map_err(|_| stopped())?;
         }
+        // openraft takes the entries as applied when this call returns.
         let (reached, barrier) = oneshot::channel();
         self.work.send(Work::Barrier(reached)).await.map_err(|_| stopped())?;
         barrier.await.map_err(|_| stopped())

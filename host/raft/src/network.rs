@@ -29,8 +29,9 @@ pub mod votes;
 /// time, so a snapshot does not delay a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Heartbeats, votes, transfers of leadership, introductions.
+    /// Short calls with a time limit, such as heartbeats, votes and transfers of leadership.
     Control,
+    /// Parts of a snapshot. They may take as long as the peer is alive.
     Snapshot,
 }
 
@@ -80,12 +81,12 @@ pub enum Caller {
     Unproven,
     /// The certificate belongs to this node.
     Node { node: NodeId, remote: SocketAddr },
-    /// The certificate is valid for all ids of this seat.
+    /// The certificate is valid for all ids of this [seat](crate::seat), such as 2, 1002 and 2002.
     Seat { seat: u64, remote: SocketAddr },
 }
 
 impl Caller {
-    /// Refuses a caller that says that it is another node than its certificate proves.
+    /// Refuses a caller whose certificate is not valid for the id that it has `claimed`.
     pub(crate) fn check(self, claimed: NodeId) -> Result<(), Refused> {
         match self {
             Self::Node { node, remote } if node != claimed => {

@@ -5,13 +5,15 @@
 //!            | to u64 | to incarnation [16] | kind u8 | body
 //! ```
 //!
+//! An *incarnation* is the random id of a node's data directory.
+//!
 //! A stream begins with an envelope of kind [`Kind::AppendStream`]. Each further frame is the body
 //! of an append.
 //!
 //! A released body never changes, because older nodes refuse bytes that they do not know. New
-//! information gets a new [`Kind`]. A node may rely on that call from the
-//! [core level](quorate_core::levels) on that came with it, because all members then know it. Before,
-//! it must do without the answer: an older node refuses the call, and nothing else happens.
+//! information gets a new [`Kind`] of call. An older node refuses such a call, so the caller must cope without an
+//! answer. It can rely on the call once the cluster has reached the [feature level](quorate_core::levels) that came
+//! with it, because all members then know it.
 
 use std::collections::BTreeMap;
 
@@ -66,12 +68,13 @@ pub enum Error {
 pub enum Kind {
     /// A single append, usually a heartbeat.
     Append = 1,
+    /// Opens a stream of appends.
     AppendStream = 2,
     /// RequestVote.
     Vote = 3,
     /// Pre-vote (Raft dissertation, section 9.6).
     PreVote = 4,
-    /// TimeoutNow (Raft dissertation, section 3.10).
+    /// Transfers leadership: TimeoutNow (Raft dissertation, section 3.10).
     Transfer = 5,
     /// Begins a transfer of a snapshot, or continues it.
     SnapshotBegin = 6,
@@ -82,15 +85,15 @@ pub enum Kind {
     Introduce = 9,
     /// Tells the addresses of the caller.
     Announce = 10,
-    /// Asks to join the cluster. Comes from a node that is no member yet.
+    /// Asks to join the cluster. Comes from a node that is not a member yet.
     Join = 11,
-    /// Asks for the next id of a seat. Comes from a node without data.
+    /// Asks for the next id of a [seat](crate::seat). Comes from a node without data.
     TakeSeat = 30,
     /// [`Kind::Introduce`] for `quorate cluster form`. A node that waits for this command answers only this call.
     IntroduceToForm = 31,
     /// Passes `quorate cluster form` to the node with the lowest id.
     Form = 32,
-    /// Asks for the digest in a consistency check.
+    /// Asks for the digest of a node's data, so that the nodes can compare it.
     Digest = 20,
     /// Asks if a module is compiled, before it is activated.
     ModuleReady = 12,
@@ -99,7 +102,7 @@ pub enum Kind {
     /// Asks the leader for an index that includes all acknowledged commands (Raft dissertation, section
     /// 6.4). The answer is the index as u64.
     ReadIndex = 21,
-    /// Asks a voter if it has lost its leader.
+    /// Asks a voter if its leader is gone too, so that an election need not wait for a timeout.
     LeaderLoss = 22,
 }
 
@@ -179,8 +182,10 @@ impl Envelope {
     }
 }
 
+/// Writes 0 for `None`, or 1 and the log id.
 fn put_log_id(out: &mut RecordWriter, id: Option<&LogId>) {
     match id {
+        // `u8` writes the tag and returns the writer, so the log id follows the tag.
         Some(id) => to_position(*id).encode(out.u8(1)),
         None => {
             out.u8(0);
@@ -236,11 +241,13 @@ pub fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeConfig>, E
 /// The answer to [`Kind::Append`]. It refers to the request, and does not repeat its log ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Appended {
+    /// The follower has taken all entries.
     All,
-    /// The follower has taken the entries up to this one.
+    /// The follower has taken the entries up to this one. This release understands that answer, but never sends it.
     UpTo(Option<LogId>),
-    /// The follower lacks the entry before the first one.
+    /// The follower lacks the request's `prev_log_id`.
     Conflict,
+    /// The follower has seen a later leader or candidate.
     HigherVote(Vote),
 }
 
@@ -257,7 +264,7 @@ impl Appended {
     /// Returns openraft's result for `request`.
     ///
     /// # Errors
-    /// If this is a conflict, although the request begins the log.
+    /// If this is a conflict, but the request has no `prev_log_id` that could conflict.
     pub fn into_result(
         self,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -272,7 +279,8 @@ impl Appended {
     }
 }
 
-/// Returns the conflict at `log_id`. Messages carry no hint, so the leader finds the match by a binary search.
+/// Returns the conflict at `log_id`. The message does not say where the two logs still agree (openraft's `hint`), so
+/// the leader finds that entry by a binary search.
 fn conflict(log_id: Option<LogId>) -> Result<AppendError<TypeConfig>, Error> {
     let log_id = log_id.ok_or(Error::ConflictAtStart)?;
     Ok(AppendError::Conflict { log_id, hint: None })
@@ -285,8 +293,9 @@ const IS_DRAINED: u8 = 2;
 /// Encodes the answer to an append, with this node's report.
 pub fn encode_appended(answer: &Appended, report: PeerReport) -> Bytes {
     let mut out = RecordWriter::new();
-    let flags = [(report.has_room, HAS_ROOM), (report.is_drained, IS_DRAINED)];
-    let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
+    let bits = [(report.has_room, HAS_ROOM), (report.is_drained, IS_DRAINED)];
+    // The bits differ, so their sum is their union.
+    let flags = bits.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
     out.u64(report.wall_us).u8(flags);
     match answer {
         Appended::All => {
@@ -321,6 +330,7 @@ pub fn decode_appended(body: &[u8]) -> Result<(Appended, PeerReport), Error> {
     Ok((answer, report))
 }
 
+/// Encodes the answer to an append in a stream. Unlike [`Appended`], it has its own log id, and no report.
 pub fn encode_stream_result(result: &AppendResult<TypeConfig>) -> Bytes {
     let mut out = RecordWriter::new();
     match result {
@@ -355,9 +365,10 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
 
 /// Decodes a vote or pre-vote request at a voter whose vote is `own`.
 ///
-/// The message says only that a leader has transferred leadership, and not which one. A successor campaigns
-/// in the term after that of its leader, and a term has one leader. So `own` is the vote of that leader
-/// if it is committed, and of the term before.
+/// After a transfer of leadership, a voter need not wait for the lease of the old leader. For that, openraft wants the
+/// vote of that leader, but the message has only a flag. The voter can fill it in: a successor campaigns in the term
+/// after that of the old leader, and a term has one leader. So `own` is that leader's vote if it is from the term
+/// before the request, and is committed (its candidate has won).
 pub fn decode_vote_request(body: &[u8], own: Vote) -> Result<VoteRequest<TypeConfig>, Error> {
     let mut input = RecordReader::new(body);
     let vote = take_vote(&mut input)?;
@@ -408,24 +419,25 @@ pub fn decode_transfer(body: &[u8]) -> Result<(Vote, NodeId, Option<LogId>), Err
     Ok((from, to, last_log_id))
 }
 
-/// Information about a node, before there is a cluster.
+/// The answer to [`Kind::Introduce`]. Nodes use it to form a cluster, and later to check on each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Introduction {
     pub name: NodeName,
     /// Zeros if the node has not joined a cluster.
     pub cluster: [u8; 16],
-    /// Hash of the table `[genesis]` in the configuration.
+    /// Hash of the table `[genesis]` in the configuration, which has the first limits and module of a new cluster.
     pub genesis: [u8; 32],
     /// Address for clients.
     pub client: String,
     /// Address for operators.
     pub admin: String,
     pub cluster_name: String,
-    /// Version-1 clients know the node by this name.
+    /// Clients of protocol version 1 know the node by this name.
     pub node_name: String,
     /// Ids and addresses of the nodes that are configured to form the cluster.
     pub peers: BTreeMap<NodeId, String>,
-    /// The last acknowledgement of the asking node that the answering node remembers.
+    /// How much of its log the asking node has acknowledged to the answering node. If the asking node has less now, its
+    /// data directory is an older copy.
     pub held: DurableLogEnd,
     /// The asking node was removed from the cluster.
     pub is_removed: bool,

@@ -31,8 +31,10 @@ pub struct Options<'a> {
 #[derive(Debug)]
 pub struct StartedRaft {
     pub consensus: Consensus,
+    /// What the network has learned about the other nodes.
     pub peers: Peers,
     pub apply_thread: TaskHandle,
+    /// Stops the loop that runs on `apply_thread`.
     pub apply_loop: ApplyLoopHandle,
 }
 
@@ -61,9 +63,11 @@ async fn start_parts(
     transport: Arc<dyn Transport>,
     failure: Arc<NodeFailure>,
 ) -> Result<StartedRaft, String> {
-    let (driver, metrics) = (applier.driver.clone(), Arc::clone(&applier.metrics));
+    let driver = applier.driver.clone();
+    let metrics = Arc::clone(&applier.metrics);
     let state = applier.state.clone();
-    let (node, peers) = (local_node.name().node, Peers::default());
+    let node = local_node.name().node;
+    let peers = Peers::default();
     let network = Network::new(
         local_node,
         transport,
@@ -97,12 +101,14 @@ fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Conf
     let config = openraft::Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: ms(timing.heartbeat),
+        // openraft adds a lease to these two values. `Timing` explains the conversion.
         election_timeout_min: ms(random_min),
         election_timeout_max: ms(random_max),
         // The maintenance task builds snapshots and purges the log.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
+        // A leader that restarts begins as a follower.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

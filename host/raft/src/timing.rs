@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The configured timeouts of Raft. openraft needs them in another form: it waits for a lease and
-/// then for a random time, where operators configure the sum.
+/// The configured timeouts of Raft. openraft needs them in a different form: before an election, it waits
+/// for a [lease](Timing::lease) and then for a random time. Operators configure the sum of both.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// Interval of heartbeats.
@@ -16,32 +16,39 @@ pub struct Timing {
 
 impl Timing {
     /// Returns the lease of a leader: after a message from the leader, a voter rejects other
-    /// candidates for this long, unless leadership was transferred. Half of the longest election
-    /// timeout, so that the random wait can be as long.
+    /// candidates for this long, unless leadership was transferred. The lease is half of the longest
+    /// election timeout, which leaves the other half for the random wait.
     pub fn lease(&self) -> Duration {
         self.election_max / 2
     }
 
-    /// Returns the time for which a leader waits for the answer to a heartbeat. It sends one after the other, so two
-    /// round trips must fit into a lease.
+    /// Returns the time for which a leader waits for the answer to a heartbeat. If a heartbeat is lost, the leader
+    /// sends the next one only after this wait. That one must still arrive within the lease, so the wait is half a
+    /// lease, but at least one heartbeat interval.
     pub(crate) fn round_trip_max(&self) -> Duration {
         self.heartbeat.max(self.lease() / 2)
     }
 
     /// Returns the shortest and the longest random wait after the lease.
     ///
-    /// openraft also uses the longest wait as the lease, and the shortest as the time limit of a
-    /// vote request. A voter syncs its vote to disk twice before it answers, so the shortest wait
-    /// is at least three quarters of the lease. openraft requires it to be longer than a heartbeat
-    /// interval.
+    /// openraft has no setting for the lease, and takes the longest wait for it. So the longest wait is the lease,
+    /// unless it must be raised to exceed the shortest.
+    ///
+    /// The shortest wait is the part of `election_min` that the lease leaves. It has two lower limits:
+    ///
+    /// - Three quarters of the lease. openraft also uses this wait as the time limit of a vote request, and a voter
+    ///   needs time to sync its vote to disk twice.
+    /// - More than a heartbeat interval, because openraft requires that.
+    ///
+    /// For example, an election timeout of 1 to 2 s gives a lease of 1 s, and a wait of 0.75 to 1 s.
     pub(crate) fn random_wait(&self) -> (Duration, Duration) {
-        const STEP: Duration = Duration::from_millis(1);
+        const MARGIN: Duration = Duration::from_millis(1);
         let shortest = self
             .election_min
             .saturating_sub(self.lease())
             .max(self.lease() * 3 / 4)
-            .max(self.heartbeat + STEP);
-        (shortest, self.lease().max(shortest + STEP))
+            .max(self.heartbeat + MARGIN);
+        (shortest, self.lease().max(shortest + MARGIN))
     }
 }
 
@@ -56,6 +63,7 @@ mod tests {
 
     #[test]
     fn election_timeout_is_the_lease_and_a_random_wait() {
+        // In milliseconds: the heartbeat, the configured election timeout, and the effective one.
         let cases = [
             (200, [1000, 2000], [1750, 2000]),
             (200, [1900, 2000], [1900, 2000]),

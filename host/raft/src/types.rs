@@ -58,18 +58,18 @@ pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership, and the log id of the entry that set it.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 
-/// Result of applying an entry, for its proposer.
+/// Result of applying an entry, for its proposer. `None` for a blank or membership entry.
 ///
 /// openraft requires serde for this type, but nothing serialises it.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(from = "()", into = "()")]
 pub struct ApplyResponse(pub Option<AppliedEntry>);
 
-/// An applied entry of operations.
+/// The outcome and the timing of an entry that has operations for `quorate_core`.
 #[derive(Clone, Debug)]
 pub struct AppliedEntry {
     pub applied: Arc<EntryResult>,
-    /// Time at which applying it began.
+    /// Time at which this node began to apply the entry.
     pub began: Instant,
     pub ended: Instant,
     pub module_times: crate::machine::ModuleTimes,
@@ -120,7 +120,7 @@ impl fmt::Display for EntryBytes {
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Member {
     /// Random id of the data directory. A member that lost its data cannot return under the same
-    /// id.
+    /// node id.
     pub incarnation: [u8; 16],
     /// Address for other nodes, `host:port`.
     pub raft: String,
@@ -128,7 +128,7 @@ pub struct Member {
     pub client: String,
     /// Address for operators, `host:port`.
     pub admin: String,
-    /// The configured name. Version-1 clients know the node by it.
+    /// The configured name. Clients of protocol version 1 know the node by it.
     pub name: String,
 }
 

@@ -29,10 +29,10 @@ pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8
 /// A histogram for each set of labels.
 pub type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
 
-/// A metric with these labels appears only once it has a value.
+/// An empty set of labels. Unlike a plain gauge, a `Family` with it is absent from the output until it has a value.
 pub type NoLabels = [(&'static str, &'static str); 0];
 
-/// A label whose values are known at compile time.
+/// The value of a label that is known at compile time, such as `not-leader`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Slug(pub &'static str);
 
@@ -41,6 +41,8 @@ impl EncodeLabelValue for Slug {
         EncodeLabelValue::encode(&self.0, encoder)
     }
 }
+
+// Each struct that derives `EncodeLabelSet` is a set of labels. Its fields are the names of the labels.
 
 /// Another node, by id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -83,23 +85,29 @@ pub struct HttpOutcome {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Entry {
-    /// The event that the module was called for, such as `command` or `session-created`.
+    /// Always `apply`.
     pub entry: Slug,
 }
 
-/// A stage in the life of a command. The stages from `Core` to `Hash` run on every node, the others
-/// only on the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct File {
+    /// `raft` or `state`.
+    pub file: Slug,
+}
+
+/// A stage in the life of a command. The stages from `Core` to `Hash` are the parts of applying an entry, and run on
+/// every node. The others run only on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Decodes and queues one client message. Measured for one in 16.
+    /// Decodes and queues one client message. Measured for one message in 16.
     Ingress,
-    /// From the arrival of a command to its entry. Measured for the command that waited longest.
+    /// From the arrival of a command until it is packed into an entry. Measured for the command that waited longest.
     BatchWait,
     /// Encodes an entry.
     Encode,
     /// From proposing an entry to applying it here. By then a majority has it on disk.
     Commit,
-    /// Applies one entry, without the next five stages. Measured for one in 16.
+    /// Applies one entry, without the time of the stages from `Instance` to `Hash`. Measured for one entry in 16.
     Core,
     /// Creates instances of the module.
     Instance,
@@ -215,6 +223,7 @@ impl FunctionSeries {
     }
 }
 
+/// Defines [`Metrics`] from items of the form `field: Type = constructor, "name", "help";`.
 macro_rules! metrics {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $make:expr, $name:literal, $help:literal;)*) => {
         /// All metrics of one node. Cheap to clone; clones share their values.
@@ -234,6 +243,7 @@ macro_rules! metrics {
                 root.register_collector(Box::new(ProcessCollector));
                 let registry = root.sub_registry_with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
+                // `compat` needs a `Metrics` to register the old names, so the real registry goes in only at the end.
                 let metrics = Self { registry: Arc::default(), $($field,)* };
                 registry.register("build", "The binary", Info::new(BuildInfo::current()));
                 compat::register(&metrics, registry);
@@ -412,12 +422,6 @@ metrics! {
         "Consistency checks at which the state of this node differed";
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct File {
-    /// `raft` or `state`.
-    pub file: Slug,
-}
-
 impl Metrics {
     /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
@@ -426,8 +430,10 @@ impl Metrics {
         text
     }
 
-    /// Encodes all metrics in the text format of Prometheus. There, a counter is declared with the
-    /// suffix of its samples, and there is no type `info`.
+    /// Encodes all metrics in the older text format of Prometheus, by converting the OpenMetrics text.
+    ///
+    /// The samples are the same, and only the lines with `#` differ. For example, `# TYPE calls counter` becomes
+    /// `# TYPE calls_total counter`.
     pub fn encode_classic(&self) -> String {
         let text = self.encode();
         let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
@@ -435,6 +441,7 @@ impl Metrics {
             declared.filter_map(|declaration| declaration.strip_suffix(" counter")).collect();
         let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "EOF"] => String::new(),
+            // The keyword is `HELP` or `TYPE`. This format has no type `info`, so the metric becomes a gauge.
             ["#", keyword, "quorate_build", rest] => {
                 format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
             }
@@ -470,6 +477,7 @@ impl Metrics {
         FunctionSeries { label, calls, duration }
     }
 
+    /// Removes the series of a command or query from the output.
     pub fn remove_function(&self, series: &FunctionSeries) {
         for label in series.label.with_outcomes() {
             self.function_calls.remove(&label);
@@ -499,6 +507,8 @@ impl fmt::Debug for Metrics {
 pub fn observe(histogram: &Histogram, duration: Duration) {
     histogram.observe(duration.as_secs_f64());
 }
+
+// The constructors of the histograms, each with its range of buckets.
 
 /// 1 us to 17 s, each bucket four times the one before.
 fn short_seconds() -> Histogram {
@@ -543,11 +553,13 @@ mod tests {
                 (name, _) => name.to_owned(),
             })
             .collect();
-        // A metric with labels is exposed only after its first value. `NAMES` covers these.
         let documented = names(include_str!("../../../docs/reference/metrics.md"));
         for name in &exposed {
             assert!(documented.contains(name.as_str()), "{name} is not documented");
         }
+
+        // Conversely, each documented metric must exist. One with labels is exposed only after its first value, so this
+        // compares with the declared `NAMES`, which have neither the prefix nor `_total`.
         let bare = |name: &&str| {
             let name = name.trim_start_matches("quorate_");
             name.trim_end_matches("_total").to_owned()

@@ -23,7 +23,7 @@ type Definitions = Map<String, Value>;
 /// Returns the code of a module with its schema in a custom section.
 ///
 /// `schema` has no `name` and `version`, which come from the module's manifest. It is either the two
-/// parts that the second build of `quorate module build` returns, or a schema that an author wrote.
+/// parts that `quorate module build` gets from the module, or a schema that an author wrote.
 ///
 /// # Errors
 /// The module or the schema is not valid, or the module already has a schema.

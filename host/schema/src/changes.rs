@@ -2,7 +2,8 @@
 //!
 //! The new module must accept everything that clients send to the old one, and may return only what
 //! the clients of the old one understand. So each payload is checked in the [`direction`] in which it
-//! travels. Clients use JSON or the module's codec, so both encodings must stay compatible.
+//! travels. Clients use JSON or the module's *codec*, its own encoding such as Postcard, so both
+//! encodings must stay compatible.
 //!
 //! There are two sources of evidence. [`comparison`] compares the types in the two schemas. [`trial`]
 //! runs examples through the code of both modules, which shows what a schema leaves out.
@@ -46,7 +47,7 @@ pub struct Change {
     pub place: String,
     /// Continues the sentence that `place` begins, such as `is gone`.
     pub text: String,
-    /// `None` only in a change that comes from a node of release 0.1.3 or older.
+    /// See [`Self::opens_access`]. `None` only in a change that comes from a node of release 0.1.3 or older.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     opens_access: Option<bool>,
 }
@@ -75,8 +76,8 @@ pub struct Interface<'a> {
     /// Name of the codec in the manifest.
     pub codec: &'a str,
     pub schema: Option<&'a Schema>,
-    /// Runs the module's code. Without it, only declared aliases count, and a binary codec allows
-    /// fewer changes.
+    /// Runs the module's code. Without it, the check is stricter: it knows only the aliases that the schema declares,
+    /// and it cannot confirm that a binary codec still reads a changed type.
     pub converter: Option<&'a dyn Converter>,
 }
 
@@ -113,10 +114,12 @@ impl Interface<'_> {
                 is_binary,
                 comparison: Comparison::new(new_schema, old_schema, Reader::Client),
             };
+            // Commands and queries travel to the module, and their results travel back.
             for kind in CALL_KINDS {
                 let calls = to_module.compare_payloads(kind, &mut changes);
                 to_clients.compare_results(kind, &calls, &mut changes);
             }
+            // A request is a message that the module sends to a client's session.
             to_clients.compare_payloads(PayloadKind::Request, &mut changes);
             to_clients.compare_errors(&mut changes);
             services::compare_messages(old_schema, new_schema, &mut changes);
@@ -127,7 +130,8 @@ impl Interface<'_> {
     }
 }
 
-/// Workers are clients too. They receive the payloads of jobs, and send the results.
+/// Workers, the programs that do a module's jobs, are clients too. They receive the payloads of jobs, and send the
+/// results.
 fn compare_jobs<'a>(to_module: &Direction<'a>, to_clients: &Direction<'a>, changes: &mut Changes) {
     let old_schema = to_module.sender;
     let new_schema = to_module.receiver;
@@ -148,6 +152,7 @@ fn compare_jobs<'a>(to_module: &Direction<'a>, to_clients: &Direction<'a>, chang
 struct Finding {
     impact: Impact,
     text: String,
+    /// More callers reach a function than before.
     opens_access: bool,
 }
 

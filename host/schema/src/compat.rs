@@ -1,4 +1,4 @@
-//! Reads facts from the sentences of released programs that report no value for them.
+//! Recognises facts by the wording of a message, where an older release has no field for them.
 
 use crate::{Change, Impact};
 

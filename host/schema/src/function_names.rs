@@ -15,11 +15,12 @@ use serde::de::IgnoredAny;
 use crate::changes::examples::Examples;
 use crate::{Operation, Schema};
 
-/// A worker reports on a job with a command whose name is this prefix and the name of the jobs. Such
-/// a report is JSON, whatever codec the module has.
+/// A worker reports on a job with a command whose name is this prefix and the name of the job queue, such
+/// as `quorate.jobs.mails`. Such a report is JSON, whatever codec the module has.
 const REPORT_PREFIX: &str = "quorate.jobs.";
 /// A name must lie within this many bytes at the start of a payload.
 const HEAD_BYTES_MAX: usize = 1024;
+/// Longer tags are not looked for.
 const TAG_BYTES_MAX: usize = 4;
 const EXAMPLES_PER_FUNCTION: usize = 16;
 
@@ -63,27 +64,29 @@ impl FunctionNames {
         mut encode: impl FnMut(&str) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<Self, E> {
         let functions = schema.operations_of(kind);
-        let mut this = Self::default();
+        let mut known = Self::default();
         if codec == "json" {
             for function in &functions {
-                this.add_json(function.name, &function.variant.aliases);
+                known.add_json(function.name, &function.variant.aliases);
             }
         } else {
             let mut examples = Vec::new();
             for function in &functions {
                 examples.push(encode_examples(schema, function, &mut encode)?);
             }
+            // If no tags tell the functions apart, none of them is recognised.
             if let Some(tags) = Tags::find(codec, &examples) {
-                this.names.extend(functions.iter().map(|function| function.name.to_owned()));
-                this.tags = tags;
+                known.names.extend(functions.iter().map(|function| function.name.to_owned()));
+                known.tags = tags;
             }
         }
         if kind == PayloadKind::Command {
+            // The reports of workers count as commands too.
             for jobs in schema.jobs.keys() {
-                this.add_json(&format!("{REPORT_PREFIX}{jobs}"), &[]);
+                known.add_json(&format!("{REPORT_PREFIX}{jobs}"), &[]);
             }
         }
-        Ok(this)
+        Ok(known)
     }
 
     /// Adds a function whose payloads are JSON. A name takes precedence over an equal alias.
@@ -102,6 +105,7 @@ impl FunctionNames {
 
     /// Returns the position in [`FunctionNames::names`] of the function that `payload` calls.
     pub fn position(&self, payload: &[u8]) -> Option<usize> {
+        // Try JSON first, even with a binary codec, because the reports of workers are always JSON.
         if !self.by_name.is_empty()
             && let Some(name) = leading_name(payload)
             && let Some(&position) = self.by_name.get(&*name)
@@ -116,16 +120,17 @@ impl FunctionNames {
 impl Tags {
     /// Returns the shortest tags that tell the functions apart, if there are any.
     fn find(codec: &str, functions: &[ExamplePayloads]) -> Option<Self> {
-        // Postcard gives each variant its own tag. In an unknown codec, a function without examples
-        // might begin like another function.
-        if codec != "postcard" && functions.iter().any(Vec::is_empty) {
+        // The tag of a function without examples stays unknown. In Postcard that does no harm, because each variant has
+        // its own tag. In any other codec, the function might begin like a different one, and be counted as that.
+        let has_unknown_tag = functions.iter().any(Vec::is_empty);
+        if has_unknown_tag && codec != "postcard" {
             return None;
         }
         (1..=TAG_BYTES_MAX).find_map(|bytes| Self::with_length(functions, bytes))
     }
 
-    /// Returns `None` unless the first `bytes` are equal within each function, and differ between
-    /// functions.
+    /// Tries tags of the length `bytes`. Returns `None` unless all examples of a function begin with the same tag, and
+    /// no two functions share one.
     fn with_length(functions: &[ExamplePayloads], bytes: usize) -> Option<Self> {
         let mut positions = HashMap::new();
         for (position, payloads) in functions.iter().enumerate() {
@@ -262,6 +267,7 @@ mod tests {
 
     #[test]
     fn binary_payloads_are_recognised_by_their_tags() {
+        // The made-up codec `raw` puts the same three bytes before each Postcard payload.
         for (codec, header) in [("postcard", &[][..]), ("raw", &[1, 0, 0][..])] {
             let encode = |command: &Command| [header, &postcard(command)].concat();
             let names = names(codec, |command| Some(encode(command)));

@@ -31,11 +31,12 @@ use crate::{Definition, Error, NamedError, Operation, Schema, Type};
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 
-/// The error classes of the runtimes, and those of JavaScript that Python lacks.
-const ERROR_CLASSES: [&str; 5] =
+/// Names that the class for one of the module's errors must not have, because the runtimes or JavaScript use them.
+/// `python_names::may_be_built_in` covers the built-in errors of Python, and so those that both languages have.
+const RESERVED_ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
-/// The kinds of payloads that have one type in a schema.
+/// The kinds of payloads that have one type in a schema. Errors are missing, because each has a type of its own.
 const TYPED_KINDS: [PayloadKind; 5] = [
     PayloadKind::Command,
     PayloadKind::Response,
@@ -73,9 +74,9 @@ impl Language {
 /// Choice of types in a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precision {
-    /// Integers are `number`, tuples are lists in Python, and flattened parts are not checked.
+    /// Integers are `number`, tuples are lists in Python, and flattened parts (`#[serde(flatten)]`) are not checked.
     Loose,
-    /// Wide integers are `bigint`, and tuples and flattened parts have their own types.
+    /// Integers that can exceed 2^53 are `bigint`, and tuples and flattened parts have their own types.
     Exact,
     /// Like [`Self::Exact`], and a timestamp is a `Date` or a `datetime`.
     Dates,
@@ -85,6 +86,7 @@ impl Precision {
     /// Returns the precision of a generated client, or `None` if `source` is any other file.
     pub fn of_client(source: &str) -> Option<Self> {
         let arguments = heading_arguments(source)?;
+        // In the heading, a backtick ends the command right after the flag.
         let has_flag = |precision: &Self| arguments.contains(&format!("{}`", precision.flag()));
         Some([Self::Dates, Self::Exact].into_iter().find(has_flag).unwrap_or(Self::Loose))
     }
@@ -102,7 +104,7 @@ impl Precision {
         self != Self::Loose
     }
 
-    /// Returns true if the client has a date instead of this type.
+    /// Returns true if `definition` is a timestamp that the client shows as a date, and not as an integer.
     fn is_date(self, definition: &Definition) -> bool {
         self == Self::Dates && definition.is_timestamp()
     }
@@ -126,7 +128,7 @@ fn heading_arguments(source: &str) -> Option<&str> {
 
 /// A type that the schema declares at its top level, and not inside another type.
 struct Root<'a> {
-    /// The name of the payload's kind, type, function, error or jobs.
+    /// The name of the thing that has this type: a kind of payload, a named type, a function, an error or a job queue.
     name: &'a str,
     ty: &'a Type,
 }
@@ -151,13 +153,15 @@ impl Schema {
         })
     }
 
-    /// Returns the field paths whose type depends on the [`Precision`], such as `Job.id`.
+    /// Returns the field paths, such as `Job.id`, that get an imprecise type with [`Precision::Loose`].
     pub fn loose_places(&self, language: Language) -> Vec<String> {
         let mut paths: Vec<String> = Vec::new();
         self.visit(&mut |path, ty| {
             let is_loose = match ty {
+                // A type with flattened parts.
                 Type::All(_) => true,
                 Type::Tuple(_) => language == Language::Python,
+                // Integers in Python have no limit.
                 _ => language != Language::Python && is_wide(ty),
             };
             if is_loose && !paths.iter().any(|known| known == path) {
@@ -195,7 +199,8 @@ impl Schema {
         }
     }
 
-    /// Returns what the method for a command or query returns.
+    /// Returns the type that the generated method for a command or query returns. If the schema names the variant
+    /// that the function answers with, that is the variant's content. Otherwise it is the function's whole result.
     fn returned(&self, kind: PayloadKind, operation: &Operation<'_>) -> Returned<'_> {
         match self.result_variant(kind, operation) {
             Some(result) => {
@@ -225,13 +230,15 @@ impl Schema {
     pub(crate) fn error_class(&self, error: &NamedError) -> String {
         let name = error.name.to_upper_camel_case();
         let class = format!("{}Error", name.strip_suffix("Error").unwrap_or(&name));
-        if python_names::may_be_built_in(&class) || ERROR_CLASSES.contains(&class.as_str()) {
+        if python_names::may_be_built_in(&class) || RESERVED_ERROR_CLASSES.contains(&class.as_str())
+        {
             return self.name.to_upper_camel_case() + &class;
         }
         class
     }
 }
 
+/// Calls `visitor` for `ty`, and for all types inside it. Only the field of an object makes the path longer.
 fn visit_type(path: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
     visitor(path, ty);
     if let Type::Object(fields) = ty {
@@ -323,6 +330,7 @@ mod tests {
                 "Timestamp": { "type": "integer", "format": "uint64", "description": "Seconds." },
             });
             let schema = schema(json!({ "$ref": "#/$defs/Time" }), types);
+            // The expected source for `Time`, which has the library's description, and for the module's `Timestamp`.
             for (language, precision, time, own) in [
                 (Language::TypeScript, Precision::Loose, "Time = number;", "Timestamp = number;"),
                 (Language::TypeScript, Precision::Exact, "Time = bigint;", "Timestamp = bigint;"),
@@ -340,6 +348,7 @@ mod tests {
 
     #[test]
     fn command_named_live_keeps_its_name() {
+        // The method for live queries gives way, and becomes `live_`.
         let schema = schema(json!({ "enum": ["live"] }), json!({}));
         for (language, command, query) in [
             (Language::TypeScript, "  live(options?: Options)", "  live_(query: "),
@@ -359,6 +368,7 @@ mod tests {
         let keyed = [variant("pay", json!(["to", "id"])), variant("partitions", json!([]))];
         let keyed = schema(json!({ "oneOf": keyed }), json!({}));
         let plain = schema(json!({ "oneOf": [variant("pay", Value::Null)] }), json!({}));
+        // The methods for one partition and for all. The second gets a `_`, because a command has its name.
         for (language, one, all) in [
             (
                 Language::TypeScript,

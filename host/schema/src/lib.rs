@@ -5,6 +5,9 @@
 //! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
 //! of the payloads, whatever codec the module has. docs/internals/module-abi.md specifies it.
 //!
+//! A command has a *response*, and a query has an *answer*. Both are *results*. Keywords that begin with
+//! `x-` are Quorate's own additions to JSON Schema.
+//!
 //! This file parses the schema into a [`Schema`], and looks things up in it. The rest of the crate
 //! uses a schema to generate clients (`generate`), to describe the HTTP API (`openapi`), and to find
 //! the changes between two versions of a module that break clients (`changes`).
@@ -65,9 +68,12 @@ pub struct Schema {
     pub name: String,
     pub version: String,
     pub command: Type,
+    /// The result of a command.
     pub response: Type,
     pub query: Type,
+    /// The result of a query.
     pub answer: Type,
+    /// A message from the module to a client.
     pub request: Type,
     /// The named types.
     pub types: BTreeMap<String, Definition>,
@@ -78,9 +84,10 @@ pub struct Schema {
     messages: BTreeMap<String, MessageType>,
     /// The messages that the module sends, by `SERVICE/NAME`.
     outboxes: BTreeMap<String, MessageType>,
-    /// The whole response or answer of each command or query that declares its own. The key is the
-    /// kind and the name of the command or query.
+    /// Result types that are more exact than `response` or `answer`, because they belong to a single
+    /// command or query. The key is its kind and its name.
     results: BTreeMap<(PayloadKind, String), Type>,
+    /// The JSON from which the other fields were parsed.
     document: Value,
 }
 
@@ -208,7 +215,8 @@ impl Schema {
         &self.document[kind_name(kind)]
     }
 
-    /// Replaces the name of a type with its definition, and leaves out the flattened parts.
+    /// Replaces the name of a type with its definition, and leaves out the parts from
+    /// `#[serde(flatten)]`. An undefined or circular name gives [`Type::Any`].
     pub fn resolve<'a>(&'a self, mut ty: &'a Type) -> &'a Type {
         for _ in 0..NAME_CHAIN_MAX {
             match ty.outline() {
@@ -270,8 +278,8 @@ impl Schema {
         !self.messages.is_empty() || !self.outboxes.is_empty()
     }
 
-    /// Returns true if the module can be a partition of a service: it has a partition key, a
-    /// message or an outbox.
+    /// Returns true if the module needs to know its [`Place`]: its service and partition, such as
+    /// `bank 2 of 4`. That is so if it has a partition key, or if it accepts or sends messages.
     pub fn takes_a_place(&self) -> bool {
         self.has_messages() || CALL_KINDS.into_iter().any(|kind| self.has_partition_key(kind))
     }
@@ -282,8 +290,9 @@ impl Schema {
     }
 
     /// Returns the field path from a whole command or query to its partition key, if it has one.
-    /// `name` is the name of the command or query.
+    /// For `{"pay":{"to":"ann"}}`, `name` is `pay`, and the path may be `["pay", "to"]`.
     pub fn path_to_key(&self, kind: PayloadKind, name: Option<&str>) -> Option<Vec<String>> {
+        // A path on the type itself holds for all its payloads. Otherwise each variant has its own.
         if let Some(path) = types::key_path(self.payload_schema(kind)) {
             return Some(path);
         }
@@ -296,8 +305,8 @@ impl Schema {
         Some(path)
     }
 
-    /// Returns true if visitors may send the query with this name. `None` stands for a query without
-    /// a name.
+    /// Returns true if visitors, who have not signed in, may send the query with this name. `None`
+    /// stands for a query without a name.
     pub fn is_public(&self, name: Option<&str>) -> bool {
         if types::is_public(self.payload_schema(PayloadKind::Query)) {
             return true;
@@ -307,8 +316,8 @@ impl Schema {
         query.is_some_and(|query| types::is_public(&query.variant.schema))
     }
 
-    /// Returns the variant of `results` that answers `operation`, if the operation names one
-    /// (`x-returns`).
+    /// Returns the variant of the enum `results` that answers `operation`, if the operation names one
+    /// with `x-returns`. For example, the command `get` may return the variant `value` of all responses.
     pub fn result_of<'a>(
         &'a self,
         operation: &Operation<'_>,
@@ -327,8 +336,8 @@ impl Schema {
         self.result_of(operation, self.payload_type(result_kind(kind)))
     }
 
-    /// Returns the most exact type for the whole response to a command, or the whole answer to a
-    /// query.
+    /// Returns the most exact type for the result of a command or query: the type that it declares,
+    /// or else the variant that it names, or else the type of all responses or answers.
     fn result_type(&self, kind: PayloadKind, operation: &Operation<'_>) -> &Type {
         if let Some(declared) = self.results.get(&(kind, operation.name.to_owned())) {
             return declared;

@@ -3,7 +3,8 @@
 //!
 //! The template `openapi.json` has the parts that are the same for all modules. It has the *general*
 //! path of each route, such as `/v1/call`, which takes any command. This file fills in the module's
-//! types, and copies the general path to a *named* path for each function, such as `/v1/call/set`.
+//! types, and copies the general path to a *named* path for each command or query, such as `/v1/call/set`.
+//! OpenAPI calls the description of a path a *path item*.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +16,10 @@ use crate::references::local_type_name;
 use crate::{NamedError, Operation, Schema, items, path_segment, types};
 
 const TEMPLATE: &str = include_str!("openapi.json");
+/// The media type of a *problem*: an error in the format of RFC 9457.
 const PROBLEM: &str = "application/problem+json";
 
-// JSON pointers from a path of the template to the schemas of its request and its response.
+// JSON pointers from a path item to the schemas of its request and its response. `~1` stands for `/`.
 const BODY: &str = "/post/requestBody/content/application~1json/schema";
 const RESULT: &str = "/post/responses/200/content/application~1json/schema";
 const EVENT: &str = "/post/responses/200/content/text~1event-stream/schema";
@@ -65,10 +67,12 @@ impl Route {
         self.output == PayloadKind::Request
     }
 
-    /// Lets a path take the tokens of users, if the JSON Schema of its `input` is open to them.
+    /// Adds login tokens to the ways of authenticating at a path, if `input`, the JSON Schema of a command or
+    /// query, says that signed-in users may call it.
     fn admit_users(&self, path_item: &mut Value, input: &Value) {
         // Users cannot have a session.
         if !self.opens_session() && types::is_open_to_users(input) {
+            // The alternatives are no token, a client's token, and a user's login token.
             path_item["post"]["security"] = json!([{}, { "token": [] }, { "user": [] }]);
         }
     }
@@ -98,21 +102,22 @@ impl Schema {
         let general_path = format!("/v1/{}", route.action);
         let input = self.payload_schema(route.input);
 
-        let mut template = paths[&general_path].take();
-        set(&mut template, BODY, input);
-        set(&mut template, route.output_pointer, self.payload_schema(route.output));
+        // The general path and the named paths all begin as copies of this path item.
+        let mut common = paths[&general_path].take();
+        set_schema(&mut common, BODY, input);
+        set_schema(&mut common, route.output_pointer, self.payload_schema(route.output));
         if !self.errors.is_empty() {
-            template["post"]["responses"]["422"] =
+            common["post"]["responses"]["422"] =
                 json!({ "$ref": "#/components/responses/Refusal" });
         }
 
-        let mut general = template.clone();
+        let mut general = common.clone();
         route.admit_users(&mut general, input);
         for operation in self.operations_of(route.input) {
-            // The general path takes users if any of its functions does.
+            // The general path is open to users if any of its commands or queries is.
             route.admit_users(&mut general, &operation.variant.schema);
             let named_path = format!("{general_path}/{}", path_segment(operation.name));
-            paths[named_path] = self.named_path_item(route, &operation, template.clone());
+            paths[named_path] = self.named_path_item(route, &operation, common.clone());
         }
         paths[general_path] = general;
     }
@@ -121,11 +126,12 @@ impl Schema {
     fn named_path_item(&self, route: &Route, operation: &Operation<'_>, mut item: Value) -> Value {
         let name = operation.name;
         route.admit_users(&mut item, &operation.variant.schema);
-        set(&mut item, BODY, &operation.variant.schema["properties"][name]);
+        // The path has the name, so the body is only the content of `{"name":content}`.
+        set_schema(&mut item, BODY, &operation.variant.schema["properties"][name]);
         if !route.opens_session()
             && let Some(result) = self.own_result_schema(route.input, operation)
         {
-            set(&mut item, route.output_pointer, result);
+            set_schema(&mut item, route.output_pointer, result);
         }
 
         let post = &mut item["post"];
@@ -139,7 +145,8 @@ impl Schema {
         item
     }
 
-    /// Returns the JSON Schema of the result of one command or query, if the schema tells it.
+    /// Returns the JSON Schema of the result of one command or query: the type that it declares, or else the
+    /// variant that it names. Returns `None` if only the type of all responses or answers is known.
     fn own_result_schema(&self, kind: PayloadKind, operation: &Operation<'_>) -> Option<&Value> {
         if let Some(declared) = self.document["results"][kind_name(kind)].get(operation.name) {
             return Some(declared);
@@ -206,8 +213,8 @@ fn error_schema(problem: &Value, error: &NamedError, fields: Option<&Value>) -> 
     schema
 }
 
-/// The general path `/v1/live` takes several queries at once, under names that the client chooses.
-/// Each event has the new results under the same names.
+/// Changes the general path `/v1/live` from one query to several. Its body is `{"a":QUERY,"b":QUERY}`, with
+/// names that the client chooses. An event has the results that changed, as in `{"b":{"answer":ANSWER}}`.
 fn combine_live_queries(live: &mut Value) {
     let query = live.pointer(BODY).cloned();
     let answer = live.pointer(EVENT).cloned();
@@ -217,8 +224,8 @@ fn combine_live_queries(live: &mut Value) {
     let result = json!({
         "type": "object", "properties": { "answer": answer, "problem": { "type": "object" } },
     });
-    set(live, BODY, &queries);
-    set(live, EVENT, &json!({ "type": "object", "additionalProperties": result }));
+    set_schema(live, BODY, &queries);
+    set_schema(live, EVENT, &json!({ "type": "object", "additionalProperties": result }));
 }
 
 /// Replaces the characters that OpenAPI does not allow in the name of a component.
@@ -226,7 +233,8 @@ fn component_name(name: &str) -> String {
     name.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "_")
 }
 
-fn set(path_item: &mut Value, pointer: &str, schema: &Value) {
+/// Replaces the JSON Schema at `pointer`, which the template must have.
+fn set_schema(path_item: &mut Value, pointer: &str, schema: &Value) {
     *path_item.pointer_mut(pointer).expect("the template has this field") = schema.clone();
 }
 
@@ -261,12 +269,13 @@ mod tests {
         let document = Schema::of_module(module).ok().flatten().expect("it has a schema").openapi();
         let post = |path: &str| &document["paths"][path]["post"];
         let parameters = |path| {
-            let parameters = post(path)["parameters"].as_array().into_iter().flatten();
-            let parameters = parameters.map(|parameter| match parameter["$ref"].as_str() {
+            let listed = post(path)["parameters"].as_array().into_iter().flatten();
+            // Without its leading `#`, a reference is a JSON pointer.
+            let resolved = listed.map(|parameter| match parameter["$ref"].as_str() {
                 Some(reference) => document.pointer(&reference[1..]).expect("it has a target"),
                 None => parameter,
             });
-            parameters.map(|parameter| parameter["name"].clone()).collect::<Vec<_>>()
+            resolved.map(|parameter| parameter["name"].clone()).collect::<Vec<_>>()
         };
         assert_eq!(
             parameters("/v1/stream"),
@@ -299,6 +308,7 @@ mod tests {
         assert_eq!(at("/v1/live", BODY)["additionalProperties"], calls);
         assert_eq!(at("/v1/live", EVENT)["additionalProperties"]["properties"]["answer"], true);
         let paths = document["paths"].as_object().expect("it has paths").iter();
+        // `admit_users` makes `user` the third alternative.
         let open = paths.filter(|(_, path)| path["post"]["security"][2]["user"].is_array());
         let mut open: Vec<&str> = open.map(|(path, _)| path.as_str()).collect();
         open.sort_unstable();

@@ -1,4 +1,7 @@
 //! The kinds of payloads, as a schema names and pairs them.
+//!
+//! A client sends a *command* and gets a *response*, or sends a *query* and gets an *answer*. A
+//! *request* goes the other way, from the module to a client.
 
 use quorate_core::module::PayloadKind;
 

@@ -1,10 +1,12 @@
 //! The position of a cluster among the partitions of a service.
+//!
+//! A service is one module with its data. It can be split into partitions, each of which is a cluster.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The most partitions that a service can have. The libraries of modules have the same limit.
+/// Maximum number of partitions of a service. The libraries of modules have the same limit.
 pub const PARTITIONS_MAX: u32 = 64;
 
 /// The position of a cluster in its service. The library of a module stores it in this JSON form.
@@ -13,6 +15,7 @@ pub struct Place {
     pub service: String,
     /// From 1 to `count`.
     pub partition: u32,
+    /// Number of partitions of the service.
     pub count: u32,
 }
 

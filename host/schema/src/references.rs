@@ -7,7 +7,8 @@ const LOCAL_PREFIX: &str = "#/$defs/";
 
 /// Returns the name of the type that a reference leads to.
 ///
-/// A reference is a JSON pointer inside a URI, so the name is escaped twice.
+/// A reference is a JSON pointer inside a URI, so the name is escaped twice: with `%XX` for the URI,
+/// and with `~1` for `/` and `~0` for `~` in the pointer.
 pub(crate) fn type_name(reference: &str) -> String {
     let last_segment = reference.rsplit('/').next().unwrap_or_default();
     percent_decode(last_segment).replace("~1", "/").replace("~0", "~")

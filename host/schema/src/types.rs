@@ -4,6 +4,8 @@
 //! The model covers the forms that schemars and the TypeScript library write. Keywords that begin with
 //! `x-` are Quorate's own, and docs/internals/module-abi.md lists them.
 
+use std::ops::RangeInclusive;
+
 use serde_json::{Map, Value};
 
 use crate::{Error, Operation, items, references};
@@ -32,13 +34,15 @@ pub enum Type {
     /// A type of [`Schema::types`](crate::Schema::types).
     Named(String),
     OneOf(Vec<Variant>),
-    /// All of these at once, as `#[serde(flatten)]` and serde's tags produce it. The first part is the
-    /// [outline](Self::outline). A [`Map`](Self::Map) describes the keys that no other part has.
+    /// A value that has all these types at once, such as a struct together with the parts from its
+    /// `#[serde(flatten)]` fields. A part that is a [`Map`](Self::Map) describes the keys that no other
+    /// part has. The first part is the [outline](Self::outline).
     All(Vec<Type>),
 }
 
 impl Type {
-    /// Returns the type without flattened parts. It allows at least the same values.
+    /// Returns the *outline*: the type without the parts from `#[serde(flatten)]`. It is simpler than the
+    /// whole type, and allows at least the same values.
     pub(crate) fn outline(&self) -> &Self {
         match self {
             Self::All(parts) => match parts.first() {
@@ -160,12 +164,14 @@ pub(crate) fn parse(schema: &Value) -> Type {
     }
     for keyword in ["oneOf", "anyOf"] {
         let Some(alternatives) = schema[keyword].as_array() else { continue };
-        // A flattened enum has fields beside its variants, so the variants alone are not its outline.
+        // This is a struct with a flattened enum. The variants lack the struct's own fields, so they must
+        // not become the first part, which is the outline.
         if parts.is_empty() && has_properties {
             parts.push(Type::Any);
         }
         parts.push(Type::OneOf(alternatives.iter().flat_map(parse_alternative).collect()));
     }
+    // Beside a reference or variants, the keyword `type` adds something only if it has fields or other keys.
     if parts.is_empty() || has_properties {
         parts.push(declared_type(keywords));
     } else if schema["type"] == "object"
@@ -177,12 +183,12 @@ pub(crate) fn parse(schema: &Value) -> Type {
     if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
 }
 
-/// Returns true if the JSON Schema of a command or query says that users may call it.
+/// Returns true if the JSON Schema of a command or query says that signed-in users may call it.
 pub(crate) fn is_open_to_users(schema: &Value) -> bool {
     schema["x-users"] == true
 }
 
-/// Returns true if the JSON Schema of a query says that visitors may call it.
+/// Returns true if the JSON Schema of a query says that visitors, who have not signed in, may call it.
 pub(crate) fn is_public(schema: &Value) -> bool {
     schema["x-visitors"] == true
 }
@@ -210,7 +216,8 @@ fn constant_type(value: &Value) -> Type {
             None => Type::Number,
         },
     };
-    // The outline of these constants is `Any`. Only clients with exact types use the second part.
+    // `Any` comes first, so the outline of these constants is `Any`. Clients that are generated with
+    // `--exact` or `--dates` look beyond the outline, and get the exact type.
     Type::All(vec![Type::Any, exact])
 }
 
@@ -265,13 +272,7 @@ fn basic_type(name: &str, keywords: &Map<String, Value>) -> Type {
 /// Returns the range of the `format`, such as `uint32`, narrowed by `minimum` and `maximum`.
 pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
     let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default();
-    let is_unsigned = format.starts_with("uint");
-    let digits = format.strip_prefix(if is_unsigned { "uint" } else { "int" }).unwrap_or_default();
-    // The formats of `isize` and `usize` have no digits. With 126 bits, the range fits into `i128`.
-    let bits: u32 = digits.parse().unwrap_or(64).clamp(1, 126);
-    let magnitude_bits = if is_unsigned { bits } else { bits - 1 };
-    let mut min = if is_unsigned { 0 } else { -(1_i128 << magnitude_bits) };
-    let mut max = (1_i128 << magnitude_bits) - 1;
+    let (mut min, mut max) = range_of_format(format).into_inner();
 
     let bound = |keyword: &str| keywords.get(keyword)?.as_number()?.as_i128();
     if let Some(minimum) = bound("minimum") {
@@ -281,6 +282,19 @@ pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
         max = max.min(maximum);
     }
     Type::Integer { min, max }
+}
+
+/// Returns the values of an integer format: `0..=255` for `uint8`, and `-128..=127` for `int8`.
+fn range_of_format(format: &str) -> RangeInclusive<i128> {
+    let is_unsigned = format.starts_with("uint");
+    let digits = format.strip_prefix(if is_unsigned { "uint" } else { "int" }).unwrap_or_default();
+    // The formats of `isize` and `usize` have no digits, and count as 64 bits. The cap of 126 bits lets
+    // the range fit into `i128`.
+    let bits: u32 = digits.parse().unwrap_or(64).clamp(1, 126);
+    let magnitude_bits = if is_unsigned { bits } else { bits - 1 };
+    let min = if is_unsigned { 0 } else { -(1_i128 << magnitude_bits) };
+    let max = (1_i128 << magnitude_bits) - 1;
+    min..=max
 }
 
 fn array(keywords: &Map<String, Value>) -> Type {

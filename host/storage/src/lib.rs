@@ -1,7 +1,7 @@
 //! A node's files: the Raft log (`raft.redb`), the replicated state (`state.redb`), and a few small
 //! files beside them.
 //!
-//! Only this module uses redb. It knows nothing of openraft.
+//! Only this crate uses redb. It knows nothing of openraft.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -39,8 +39,8 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// Tells the state store which log entries are durable: it must not write an entry's effects
-/// earlier.
+/// Tells the state store which log entries are durable. The store must not write the effects of an
+/// entry to its file before the entry itself is durable.
 ///
 /// A sequence number counts writes, truncations included. Unlike an index it never goes back.
 pub trait LogDurability: std::fmt::Debug + Send + Sync {
@@ -54,7 +54,7 @@ pub trait LogDurability: std::fmt::Debug + Send + Sync {
     fn wait_durable(&self, sequence: u64) -> BoxFuture<'_, std::io::Result<()>>;
 }
 
-/// Stands in for the log of a state store whose flushes wait for nothing, such as that of a replay.
+/// Stands in for the log of a state store whose flushes wait for nothing, as when a backup is replayed.
 #[derive(Debug)]
 pub struct NoLog;
 

@@ -6,8 +6,14 @@
 //! [`LogStore::set_cluster`] and [`LogStore::fork`] always wait for the disk. Appends wait if the queue is
 //! long.
 //!
-//! The position of the last committed entry is saved with the next write, and never causes a write
-//! of its own: openraft saves it before every apply.
+//! Each queued write gets a *sequence number*, by which a caller can wait for the disk. A log index would not do
+//! for that, because indexes are used again after a truncation.
+//!
+//! Entries are purged only up to the *purge floor*: the last entry whose effects are durable in
+//! `state.redb`. The node needs all later entries after a crash.
+//!
+//! openraft saves the position of the last committed entry before every apply. An fsync each time would be
+//! too slow, so the position only goes along with the next write.
 //!
 //! The log never repeats a failed transaction, because some of its bytes may be durable. From then
 //! on every call fails, and [`LogStore::failed`] returns so that the node stops.
@@ -49,7 +55,7 @@ pub const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Entries kept in memory. Entries that are not durable stay beyond this limit.
+    /// Size of the newest entries that are kept in memory. Entries that are not durable stay beyond this limit.
     pub tail_bytes: usize,
     /// Appends wait while more than this is queued for the disk.
     pub unsynced_bytes_max: usize,
@@ -69,7 +75,7 @@ pub enum ExpectedIdentity {
     /// The configured node, in any cluster and data directory.
     Node {
         node: u64,
-        /// Incarnation of the file if it has to be created.
+        /// Random id for the data directory, if the file has to be created.
         new_incarnation: [u8; 16],
     },
     /// The identity in another file of the same data directory.
@@ -226,8 +232,8 @@ impl LogStore {
         LogBounds { purged: log.purged, last: log.last, first: log.first, end: log.end() }
     }
 
-    /// Returns the size in bytes of the entries in `range`. Counts only the newest 1,024 entries
-    /// that were appended since the log was opened.
+    /// Returns the size in bytes of the entries in `range`, without reading the file. The log remembers
+    /// only the sizes of the last 1,024 entries that this process has appended. Others count as 0.
     pub fn bytes_of(&self, range: Range<u64>) -> usize {
         self.shared().in_memory().tail.bytes_of(range)
     }
@@ -246,7 +252,8 @@ impl LogStore {
         &self.shared().stats
     }
 
-    /// Returns the number of the last durable write if later writes wait for the disk.
+    /// Returns `None` if all writes are durable, and otherwise the sequence number of the last durable one.
+    /// The node's disk watch polls this: if the number stays the same for a long time, the disk hangs.
     pub fn waits_after(&self) -> Option<u64> {
         let durable = self.shared().progress.borrow().durable;
         (self.shared().in_memory().newest_sequence > durable).then_some(durable)
@@ -283,6 +290,7 @@ impl LogStore {
         entries: Vec<LogEntry>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
+        // Most appends do not wait, so this subscribes only once the queue is found to be full.
         let mut progress = None;
         loop {
             {
@@ -292,8 +300,8 @@ impl LogStore {
                     log.append(entries, Box::new(done))?;
                     break;
                 }
-                // Subscribe while the log is locked. Otherwise the commit that makes room could be
-                // missed.
+                // Subscribe while the log is locked. Otherwise the transaction that makes room could
+                // be missed.
                 progress.get_or_insert_with(|| self.shared().progress.subscribe());
             }
             if let Some(progress) = &mut progress {
@@ -335,6 +343,7 @@ impl LogStore {
         if found == cluster {
             return Ok(());
         }
+        // Zeros mean that the log belongs to no cluster yet.
         if found != [0; 16] {
             let expected = cluster;
             return Err(Error::OtherCluster { found, expected }.into());
@@ -342,9 +351,9 @@ impl LogStore {
         self.write_and_wait(LogWrite::Cluster(cluster)).await
     }
 
-    /// Moves the log to another cluster, which begins with `entries`. Also saves a vote, so that the
-    /// next leader has a later term than all entries. Returns when this is durable. If it is
-    /// interrupted, everything was written, or nothing.
+    /// Turns the log into that of a new cluster, for the repair that starts one from old data. Appends
+    /// `entries`, and sets the cluster id. Also saves a vote with the highest known term, so that the next
+    /// leader has a later term than all entries. Returns when all this is durable, in one transaction.
     ///
     /// # Errors
     /// [`Error::Request`] if the entries do not follow the last one. Also if the log failed or is
@@ -353,11 +362,11 @@ impl LogStore {
         let (sender, receiver) = oneshot::channel();
         let done: OnDurable = Box::new(move |result| drop(sender.send(result)));
         {
-            // While the queue is locked, the log thread cannot take a part of it.
+            // The three writes are queued under one lock, so the log thread takes them together.
             let mut log = self.shared().in_memory();
             log.check().map_err(IntoIo::into_io)?;
-            let term = entries.last().map_or(0, |entry| entry.position.term);
-            let term = log.vote.map_or(term, |vote| vote.term.max(term));
+            let entries_term = entries.last().map_or(0, |entry| entry.position.term);
+            let term = log.vote.map_or(entries_term, |vote| vote.term.max(entries_term));
             let vote = Vote { term, node: log.identity.node, is_committed: false };
             log.append(entries, done)?;
             log.enqueue(LogWrite::Vote(vote), 0, None);
@@ -395,8 +404,10 @@ impl LogStore {
     }
 
     /// Queues the removal of all entries up to `last`. Entries above the purge floor
-    /// ([`LogStore::set_purge_floor`]) stay until the floor rises. If the log ends before `last`,
-    /// it continues after `last`.
+    /// ([`LogStore::set_purge_floor`]) stay until the floor rises.
+    ///
+    /// After a snapshot was installed, `last` may be beyond the end of the log. The next entry must then
+    /// follow `last`.
     ///
     /// # Errors
     /// [`Error::Request`] if `last` is above the floor and not in the log, or if it is before the
@@ -404,7 +415,8 @@ impl LogStore {
     /// read.
     pub async fn purge(&self, last: LogPosition) -> io::Result<()> {
         let index = last.index;
-        let limit = {
+        // `Some` if only the entries up to the floor can be purged now.
+        let stopping_floor = {
             let mut log = self.shared().in_memory();
             log.check().map_err(IntoIo::into_io)?;
             if log.first < log.end() && index + 1 < log.first && log.purged.is_none() {
@@ -416,10 +428,12 @@ impl LogStore {
                     log.purge(last);
                     None
                 }
+                // Neither the log nor the durable state reaches `last`.
                 floor if index >= log.end() => {
                     let what = format!("to purge to {index}: durably applied is {floor:?}");
                     return Err(Error::request(what).into());
                 }
+                // `set_purge_floor` finishes this purge when the floor has risen.
                 floor => {
                     log.purge_wanted = log.purge_wanted.max(Some(last));
                     floor
@@ -427,14 +441,14 @@ impl LogStore {
             }
         };
         self.shared().work.notify_one();
-        match limit {
+        match stopping_floor {
             Some(floor) => self.purge_to_floor(floor).await,
             None => Ok(()),
         }
     }
 
     /// Raises the purge floor to `applied`, the last entry whose effects are durable in the state.
-    /// Continues a purge that waited for this. The floor never sinks.
+    /// Continues a purge that waited for this. The floor never goes down.
     ///
     /// # Errors
     /// If the waiting purge fails.
@@ -449,7 +463,8 @@ impl LogStore {
                 {
                     let mut log = self.shared().in_memory();
                     log.check().map_err(IntoIo::into_io)?;
-                    log.purge_wanted = log.purge_wanted.filter(|still| *still != wanted);
+                    // Clear the request, unless a further purge has replaced it while the log was unlocked.
+                    log.purge_wanted = log.purge_wanted.filter(|current| *current != wanted);
                     log.purge(wanted);
                 }
                 self.shared().work.notify_one();
@@ -485,7 +500,7 @@ impl LogStore {
     }
 
     /// Waits until all writes up to `sequence` are durable.
-    async fn durable(&self, sequence: u64) -> io::Result<()> {
+    async fn wait_until_durable(&self, sequence: u64) -> io::Result<()> {
         let mut progress = self.shared().progress.subscribe();
         loop {
             {
@@ -509,7 +524,7 @@ impl LogDurability for LogStore {
     }
 
     fn wait_durable(&self, sequence: u64) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(self.durable(sequence))
+        Box::pin(self.wait_until_durable(sequence))
     }
 }
 

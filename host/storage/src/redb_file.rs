@@ -45,13 +45,14 @@ pub(super) fn open(
 /// If the file is missing or damaged, or the disk fails.
 pub fn compact(disk: &dyn Disk, name: &str) -> io::Result<()> {
     const CACHE_BYTES: usize = 32 << 20;
-    // `open_database` would create the file.
+    // Fail if the file is missing. `open_database` would create the file.
     disk.open(name)?;
     let backend = disk.open_database(name)?;
     let compacted = catch_panic(|| -> Result<(), redb::Error> {
         // The check comes first, because a damaged page that is moved gets a correct checksum.
-        let mut database = open(name, backend, CACHE_BYTES, true)?;
-        // Packing pages needs some space, which moving them has freed.
+        let check_integrity = true;
+        let mut database = open(name, backend, CACHE_BYTES, check_integrity)?;
+        // The first pass moves pages, which frees the space that the second pass needs to pack them.
         database.compact(CompactionMode::Balanced)?;
         database.compact(CompactionMode::Maximum)?;
         Ok(())
@@ -126,7 +127,7 @@ impl<T> fmt::Debug for Guarded<T> {
     }
 }
 
-/// redb takes a backend by its type only, so this makes one type of all backends.
+/// Lets a `Box<dyn StorageBackend>` be passed to redb, which takes a concrete type.
 #[derive(Debug)]
 struct BoxedBackend(Box<dyn StorageBackend>);
 

@@ -4,8 +4,11 @@
 //! removes the reserve file. So it can still write what it has accepted, and commands that delete
 //! data.
 //!
-//! A flush copies a page for each changed key, so a small command can need much space. The state store therefore
-//! gets a budget from the free space, and takes no further entry until it has flushed.
+//! A flush writes the changes in memory to `state.redb`. It copies a page for each changed key, so a small command can
+//! need a lot of space. The state store therefore gets a *budget* from the free space. If the flush of its changes
+//! would exceed the budget, it takes no further entry until it has flushed.
+//!
+//! The node calls [`Reserve::look`] at its start, and then regularly from its disk watch.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use super::disk::Disk;
 
 pub const FILE: &str = "reserve";
-/// With this many times the size of the reserve free, the commands of one entry are trusted to fit.
+/// The disk is never [tight](Reserve::is_tight) while this many times the size of the reserve is free.
 const AMPLE_RESERVES: u64 = 16;
 
 /// The reserve file of a data directory, and the state of the disk. Cheap to clone.
@@ -26,6 +29,7 @@ pub struct Reserve {
 #[derive(Debug)]
 struct ReserveInner {
     disk: Arc<dyn Disk>,
+    /// Size of the reserve file.
     bytes: u64,
     /// A [`Level`] as a number.
     level: AtomicU8,
@@ -39,19 +43,19 @@ pub enum Level {
     Enough = 0,
     /// The data must not grow.
     Low = 1,
-    /// Nothing may be written that can be refused.
+    /// All writes that the node is able to refuse must be refused.
     Full = 2,
 }
 
 /// Disk space that the node will need, and that it can use again.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Needs {
-    /// Most bytes that the flushes of the accepted entries write.
+    /// Maximum number of bytes that the flushes of the accepted entries write.
     pub unwritten: u64,
     /// Bytes of `state.redb` that later flushes can overwrite. The log cannot use them, and a flush cannot count on
     /// them: redb frees a page only after all its readers have ended.
     pub reusable: u64,
-    /// Most bytes of `state.redb` that a single flush can copy.
+    /// Maximum number of bytes of `state.redb` that a single flush can copy.
     pub copyable: u64,
 }
 
@@ -78,7 +82,7 @@ impl Reserve {
         self.level() >= Level::Low
     }
 
-    /// Returns true if nothing may be written that can be refused.
+    /// Returns true if all writes that the node is able to refuse must be refused.
     pub fn is_full(&self) -> bool {
         self.level() == Level::Full
     }
@@ -89,8 +93,8 @@ impl Reserve {
         self.inner.is_tight.load(Ordering::Relaxed)
     }
 
-    /// Returns the most bytes that the log should keep. With little space, it must reuse its own pages, and leave
-    /// the rest to commands that delete data.
+    /// Returns the maximum size that the log should have. With little space, the log must reuse its own pages, and
+    /// leave the rest to commands that delete data.
     pub fn log_bytes_max(&self) -> u64 {
         if self.is_low() { self.inner.bytes / 2 } else { u64::MAX }
     }
@@ -104,47 +108,58 @@ impl Reserve {
         }
     }
 
-    /// Checks the free disk space. Removes the reserve file if less than its size is free, and
-    /// creates it again when three times its size is free. The space for bytes that will be
-    /// written does not count as free. Returns the budget for unflushed changes, in bytes on the disk. Blocks.
+    /// Checks the free disk space, and updates the reserve file, the level and [`Reserve::is_tight`]. Returns the
+    /// budget for unflushed changes, in bytes on the disk. Blocks.
+    ///
+    /// The level depends on the space that will be left after the pending flushes:
+    ///
+    /// | space left, in sizes of the reserve | effect |
+    /// |---|---|
+    /// | less than 1 | the file is removed, and the level is `Low`, or `Full` below a quarter |
+    /// | 1 to 3 | `Enough` if the file exists, or `state.redb` has room inside. Otherwise `Full` becomes `Low` |
+    /// | 3 or more | the file is created if it is missing, and the level is `Enough` |
     ///
     /// # Errors
     /// If the free space is unknown, or the file cannot be removed. A file that cannot be created
-    /// is no error: there is too little space then.
+    /// is not an error: it means that there is too little space.
     pub fn look(&self, needs: Needs) -> io::Result<u64> {
-        let ReserveInner { disk, bytes, .. } = &*self.inner;
-        if *bytes == 0 {
+        let ReserveInner { disk, bytes: reserve_bytes, .. } = &*self.inner;
+        if *reserve_bytes == 0 {
             return Ok(u64::MAX);
         }
         let free = disk.free_bytes()?;
-        let is_held = disk.exists(FILE)?;
+        let has_reserve_file = disk.exists(FILE)?;
         let left = free.saturating_sub(needs.unwritten);
-        let enough_space = bytes.saturating_mul(3);
-        // After data was deleted, the state has room in its file, and only the log needs free space.
-        let has_room_in_file = needs.reusable >= enough_space && left >= bytes + bytes / 2;
-        if left < *bytes {
-            if is_held {
+        let enough_space = reserve_bytes.saturating_mul(3);
+        // Deleting data does not shrink `state.redb`, but makes room inside it. Then only the log needs free space,
+        // and half as much is enough.
+        let state_has_room =
+            needs.reusable >= enough_space && left >= reserve_bytes + reserve_bytes / 2;
+        if left < *reserve_bytes {
+            if has_reserve_file {
                 disk.remove(FILE)?;
             }
-            // The next check counts the space that the reserve file took.
-            self.set(if left < bytes / 4 && !is_held { Level::Full } else { Level::Low }, free);
-        } else if is_held || (has_room_in_file && left < enough_space) {
-            self.set(Level::Enough, free);
+            // If the file was removed just now, `left` lacks its space. Only the next check can find the disk full.
+            let is_full = left < reserve_bytes / 4 && !has_reserve_file;
+            self.set_level(if is_full { Level::Full } else { Level::Low }, free);
+        } else if has_reserve_file || (state_has_room && left < enough_space) {
+            self.set_level(Level::Enough, free);
         } else if left >= enough_space {
-            match disk.allocate(FILE, *bytes) {
-                Ok(()) => self.set(Level::Enough, free),
+            match disk.allocate(FILE, *reserve_bytes) {
+                Ok(()) => self.set_level(Level::Enough, free),
                 Err(error) => {
                     if !self.is_low() {
                         tracing::warn!(%error, "cannot create the reserve file");
                     }
                     disk.remove(FILE)?;
-                    self.set(Level::Low, free);
+                    self.set_level(Level::Low, free);
                 }
             }
         } else {
-            self.set(self.level().min(Level::Low), free);
+            // There is no room for the reserve file yet. `Full` becomes `Low`, and the other levels stay.
+            self.set_level(self.level().min(Level::Low), free);
         }
-        let is_tight = free < needs.copyable.min(bytes.saturating_mul(AMPLE_RESERVES));
+        let is_tight = free < needs.copyable.min(reserve_bytes.saturating_mul(AMPLE_RESERVES));
         let was_tight = self.inner.is_tight.swap(is_tight, Ordering::Relaxed);
         if is_tight && !was_tight {
             tracing::warn!(
@@ -152,11 +167,13 @@ impl Reserve {
                 "the disk has less free space than data, so commands run one at a time"
             );
         }
-        // Half, because another flush may begin before the next check.
-        Ok((free.saturating_sub(*bytes) / 2).max(bytes / 16))
+        // The budget is half of the space beyond the reserve, because another flush may begin before the next check.
+        // The lower bound lets the node make progress on a nearly full disk.
+        Ok((free.saturating_sub(*reserve_bytes) / 2).max(reserve_bytes / 16))
     }
 
-    fn set(&self, level: Level, free: u64) {
+    /// `free` is only for the message that is logged if the level changes.
+    fn set_level(&self, level: Level, free: u64) {
         let before = self.level();
         self.inner.level.store(level as u8, Ordering::Relaxed);
         if level != before {
@@ -181,6 +198,7 @@ mod tests {
         file.sync().unwrap();
     }
 
+    /// Limits the disk to `disk_bytes`, and returns a reserve of 100 bytes on it.
     fn reserve(disk: &MemoryDisk, disk_bytes: u64) -> Reserve {
         disk.limit_bytes(Some(disk_bytes));
         Reserve::new(Arc::new(disk.clone()), 100)
@@ -196,7 +214,7 @@ mod tests {
         reserve.look(NOTHING).unwrap();
         assert!(!disk.exists(FILE).unwrap() && reserve.is_low());
         assert_eq!(disk.free_bytes().unwrap(), 150);
-        // The space is too small for the reserve file and the data that it protects.
+        // The file would fit again, but it is created only with 300 bytes free.
         reserve.look(NOTHING).unwrap();
         assert_eq!(reserve.level(), Level::Low);
         fill(&disk, "more", 130);

@@ -1,6 +1,6 @@
 //! A temporary file for the writes of a dry run that do not fit into memory, such as those of a large migration.
 //!
-//! Reads see these writes on top of a view of the real state, which stays unchanged.
+//! A dry run tries a new module without changing the cluster. Reads see its writes on top of a view of the real state.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ impl ScratchFile {
         let removal = Removal(disk);
         let database = guarded(|| {
             removal.0.remove(FILE)?;
-            Ok(redb_file::open(FILE, removal.0.open_database(FILE)?, CACHE_BYTES, false)?)
+            let check_integrity = false;
+            Ok(redb_file::open(FILE, removal.0.open_database(FILE)?, CACHE_BYTES, check_integrity)?)
         })?;
         let file = Self { base, database, _removal: removal };
         // Creates the table.
@@ -76,8 +77,8 @@ impl ScratchFile {
         })
     }
 
-    /// Returns the first `limit` writes in `[start, end)`.
-    fn chunk(
+    /// Returns the first `limit` writes that a scan of `[start, end)` meets in this `order`.
+    fn read_chunk(
         &self,
         start: &[u8],
         end: Option<&[u8]>,
@@ -113,8 +114,8 @@ impl StateView for ScratchFile {
         }
     }
 
-    /// Reads the file's writes in chunks. Each chunk is laid over the base for its own range of keys, and then the
-    /// range that is left shrinks.
+    /// The file's writes may not fit into memory, so this works in rounds. Each round reads a chunk of writes, and
+    /// scans the keys that the chunk spans, with the chunk on top of the base. `start..end` is the range that is left.
     fn scan(
         &self,
         start: &[u8],
@@ -127,8 +128,8 @@ impl StateView for ScratchFile {
         let mut limit = FIRST_CHUNK;
         let mut last_visit = Visit::More;
         while last_visit == Visit::More && end.as_ref().is_none_or(|end| start < *end) {
-            let chunk = self.chunk(&start, end.as_deref(), order, limit)?;
-            let mut scan = |start: &[u8], end: Option<&[u8]>| {
+            let chunk = self.read_chunk(&start, end.as_deref(), order, limit)?;
+            let mut scan_with_chunk = |start: &[u8], end: Option<&[u8]>| {
                 scan_through(&[&chunk], &*self.base, start, end, order, &mut |key, value| {
                     last_visit = visit(key, value);
                     last_visit
@@ -136,21 +137,23 @@ impl StateView for ScratchFile {
             };
             if chunk.len() < limit {
                 // The file has no further writes, so this chunk covers all that is left of the range.
-                return scan(&start, end.as_deref()).map(drop);
+                return scan_with_chunk(&start, end.as_deref()).map(drop);
             }
-            // A full chunk covers only the keys up to the last one that was read.
+            // A full chunk spans only the keys up to the last one that was read: its highest key in an ascending
+            // scan, and its lowest in a descending one. `keys` always ascends.
             let mut keys = chunk.iter().map(|(key, _)| key);
             match (order, keys.next(), keys.next_back()) {
-                (Order::Ascending, _, Some(last)) => {
-                    let next = key_after(last);
-                    scan(&start, Some(&next))?;
+                (Order::Ascending, _, Some(highest)) => {
+                    let next = key_after(highest);
+                    scan_with_chunk(&start, Some(&next))?;
                     start = next;
                 }
-                (Order::Descending, Some(last), _) => {
-                    scan(last, end.as_deref())?;
-                    end = Some(last.to_vec());
+                (Order::Descending, Some(lowest), _) => {
+                    scan_with_chunk(lowest, end.as_deref())?;
+                    end = Some(lowest.to_vec());
                 }
-                _ => return scan(&start, end.as_deref()).map(drop),
+                // This does not happen, because a full chunk has at least two keys.
+                _ => return scan_with_chunk(&start, end.as_deref()).map(drop),
             }
             limit = (2 * limit).min(LARGEST_CHUNK);
         }
@@ -194,6 +197,7 @@ mod tests {
             InMemoryState((0..900).step_by(2).map(|n| (key(n), b"base"[..].into())).collect());
         let disk = MemoryDisk::new();
         let file = ScratchFile::create(Arc::new(disk.clone()), Arc::new(model.clone())).unwrap();
+        // Overwrite every third key, delete every fifth, and give every seventh an empty value.
         for (step, value) in [(3, Some(&b"first"[..])), (5, None), (7, Some(b""))] {
             let mut writes = Overlay::new();
             for number in (100..1000).step_by(step) {

@@ -8,7 +8,8 @@
 //! skip     position u32 | scope u8
 //! ```
 //!
-//! Numbers are big-endian.
+//! Numbers are big-endian. A *skip* names an operation of the entry that the node has not run, because an
+//! operator told it so (`quorate repair skip`). A replay must skip the same operations.
 
 use bytes::Bytes;
 use quorate_core::apply::{Skip, SkipScope};
@@ -25,20 +26,21 @@ pub const FULL_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
     pub cluster: [u8; 16],
-    /// Rolling hash of the state after the last entry. A node remembers only recent hashes.
+    /// Rolling hash of the state after the last entry. `None` if the node no longer remembers it.
     pub hash: Option<[u8; 32]>,
     /// At least one.
     pub entries: Vec<CommittedEntry>,
 }
 
-/// The part of a log that begins at some index.
+/// A node's answer to a request for its log from some index on.
 #[derive(Debug)]
 pub enum LogPart {
     Entries(Segment),
-    /// The cluster has no entry at this index yet, and the one before it is its last. Only a leader knows that.
+    /// The cluster's log ends just before this index. Only a leader can give this answer.
     End,
     /// This node has not applied the entry at this index.
     NotApplied,
+    /// This node no longer has the entry at this index.
     Purged,
 }
 
@@ -106,6 +108,7 @@ impl Segment {
             bytes.split_last_chunk::<32>().filter(|(body, sum)| blake3::hash(body) == **sum);
         let (body, _) = checked.ok_or(SegmentError::Checksum)?;
         let mut input = RecordReader::new(body);
+        // Skip the magic.
         input.array::<8>()?;
         let format = input.u8()?;
         if format != FORMAT {
@@ -124,6 +127,7 @@ impl Segment {
             entries.push(CommittedEntry { entry, skips: skips.collect::<Result<_, _>>()? });
         }
         input.finish()?;
+        // With this test, `is_sorted_by` checks that each index is one more than the index before it.
         let is_next = |a: &CommittedEntry, b: &CommittedEntry| {
             a.entry.position.index.checked_add(1) == Some(b.entry.position.index)
         };

@@ -7,6 +7,9 @@
 //! again.
 //!
 //! Snapshots contain only what was flushed.
+//!
+//! A *commit* here is such a write to the memtable, not Raft's commit. Its number is a *version*. A
+//! *view* reads the state as of one version. The *base* is the file as of the last flush.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +65,8 @@ const REQUESTS_MAX: usize = 64;
 /// [`StateStore::close`] waits this long for readers of the file.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// redb copies the leaf of a changed key, and the branch above it. Many keys share the higher branches.
+/// For each changed key, a flush copies two pages of redb's B-tree: the leaf, and the branch above it. The higher
+/// branches are not counted, because many keys share them.
 const COPIED_BYTES_PER_KEY: u64 = 2 * 4096;
 
 /// A handle of the state. Cheap to clone. When the last handle is dropped, the flush thread ends,
@@ -71,7 +75,8 @@ const COPIED_BYTES_PER_KEY: u64 = 2 * 4096;
 pub struct StateStore {
     shared: Arc<StateStoreShared>,
     requests: mpsc::Sender<StateFileRequest>,
-    running: Arc<Mutex<Option<TaskHandle>>>,
+    /// `None` once `close` has taken it.
+    flush_thread: Arc<Mutex<Option<TaskHandle>>>,
 }
 
 /// State that the handles share with the flush thread and the views.
@@ -88,7 +93,8 @@ struct StateStoreShared {
     capacity_freed: Notify,
     failed: watch::Sender<Option<Fault>>,
     snapshots: StateSnapshots,
-    /// Locked while the file changes, and while the scrub reads a piece of it.
+    /// The scrub reads the whole file in the background to find damage. Locked while the file changes,
+    /// and while the scrub reads a piece of it.
     scrub_progress: Mutex<ScrubProgress>,
 }
 
@@ -100,19 +106,23 @@ struct StateStoreInner {
     version: u64,
     /// Number of open views by version.
     views: BTreeMap<u64, u32>,
+    /// The last applied entry and membership.
     progress: StateProgress,
     /// The memtable, the progress or the identity has changed since the memtable was last frozen.
     has_unflushed_changes: bool,
     memtable_bytes: usize,
+    /// Size of the frozen memtable that is being flushed.
     immutable_memtable_bytes: usize,
     /// Disk space that the flushes of both memtables may take.
     disk_budget: u64,
+    /// In a *consistency check*, all nodes compare their files as of the same entry. This is the memtable that
+    /// was frozen at that entry, while it waits for its flush.
     check_flush: Option<CheckFlush>,
 }
 
 impl StateStore {
-    /// Opens the file, or creates it, removes files of interrupted transfers, and starts the flush
-    /// thread. Blocks. Must be called on a tokio runtime.
+    /// Opens the file, or creates it, removes the files of interrupted snapshot transfers, and starts
+    /// the flush thread. Blocks. Must be called on a tokio runtime.
     ///
     /// If the file has no cluster id yet, it gets that of `identity`.
     ///
@@ -154,11 +164,11 @@ impl StateStore {
         });
         shared.base().report_damage_to(Arc::downgrade(&shared));
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let running = shared
+        let flush_thread = shared
             .driver
             .thread("quorate-flush", FLUSH_STACK_BYTES, flush::run(shared.clone(), receiver))
             .map_err(|source| OpenError::Thread { source })?;
-        Ok(Self { shared, requests, running: Arc::new(Mutex::new(Some(running))) })
+        Ok(Self { shared, requests, flush_thread: Arc::new(Mutex::new(Some(flush_thread))) })
     }
 
     /// Returns a view of the state after the last commit. Does not block.
@@ -194,17 +204,19 @@ impl StateStore {
         let inner = &mut *inner;
         inner.version += 1;
         let views = &inner.views;
-        // All open views are older than this commit. So those at or after a version see it.
+        // The memtable must keep a replaced value while an open view sees it. A view sees the value if it was
+        // opened at or after the `version` that wrote the value, because no view includes this commit yet.
         let is_seen = |version| views.range(version..).next().is_some();
         inner.layers.tombstone_ranges.commit(inner.version, &writes);
-        let gained = inner.layers.memtable.write(inner.version, writes, is_seen);
+        let size_change = inner.layers.memtable.write(inner.version, writes, is_seen);
         inner.progress.applied = Some(position);
         if membership.is_some() {
             inner.progress.membership = membership;
         }
         let was_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
-        inner.memtable_bytes = inner.memtable_bytes.saturating_add_signed(gained);
+        inner.memtable_bytes = inner.memtable_bytes.saturating_add_signed(size_change);
         let is_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
+        // The first change after a flush wakes the flush thread too, so that it starts its timer.
         if !inner.has_unflushed_changes || (is_full && !was_full) || inner.must_flush_for_disk() {
             self.shared.wake.notify_one();
         }
@@ -216,7 +228,7 @@ impl StateStore {
         self.shared.inner().progress.applied
     }
 
-    /// Returns the last committed membership.
+    /// Returns the membership of the last applied entry that changed it.
     pub fn membership(&self) -> Option<Membership> {
         self.shared.inner().progress.membership.clone()
     }
@@ -232,8 +244,8 @@ impl StateStore {
         Arc::new(FlushedView(self.shared.base()))
     }
 
-    /// Returns the position of the snapshot that the file came from, until the next flush. Only
-    /// such a file may be ahead of the log.
+    /// If the file is an installed snapshot, and no flush has changed it since, returns the snapshot's
+    /// position. Only such a file may be ahead of the log, because a flush waits for the log.
     pub fn installed(&self) -> Option<LogPosition> {
         self.shared.inner().layers.base.header.installed
     }
@@ -251,12 +263,13 @@ impl StateStore {
     pub fn disk_needs(&self) -> std::io::Result<Needs> {
         let allocated = self.shared.disk.open(FILE)?.allocated_bytes()?;
         let inner = self.shared.inner();
+        // At most this much of the file holds live data, which a flush may copy. The rest is free pages.
         let copyable = inner.layers.base.contents.file_bytes_bound().min(allocated);
         Ok(Needs { unwritten: inner.flush_bytes_bound(), reusable: allocated - copyable, copyable })
     }
 
-    /// Limits the disk space that the flushes of the unflushed changes may take. The store flushes at half of it,
-    /// and is at capacity with all of it.
+    /// Limits the disk space that flushing the memtables may take. Once they need half of this budget, the store
+    /// starts a flush. Once they need more than all of it, the store is at capacity.
     pub fn set_disk_budget(&self, bytes: u64) {
         let mut inner = self.shared.inner();
         inner.disk_budget = bytes;
@@ -295,6 +308,7 @@ impl StateStore {
         loop {
             let freed = self.shared.capacity_freed.notified();
             tokio::pin!(freed);
+            // Register before the checks, so that a flush that ends in between is not missed.
             freed.as_mut().enable();
             self.shared.check_failed()?;
             if !condition() {
@@ -346,9 +360,9 @@ impl StateStore {
     pub async fn close(self) {
         // The thread may have ended already.
         let _ = self.requests.send(StateFileRequest::Close).await;
-        let running = self.running.lock().take();
-        if let Some(running) = running {
-            running.ended().await;
+        let flush_thread = self.flush_thread.lock().take();
+        if let Some(flush_thread) = flush_thread {
+            flush_thread.ended().await;
         }
         self.shared.expire_all_snapshots();
         let base = self.shared.inner().layers.close();
@@ -387,7 +401,7 @@ impl StateStoreShared {
         self.failed.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Fails the store because the file is damaged, and leaves a note for the next process.
+    /// Fails the store because the file is damaged. A marker file makes the next process check the whole file.
     fn report_damage(&self, damage: &Fault) {
         if self.check_failed().is_err() {
             return;
@@ -406,14 +420,15 @@ impl StateStoreShared {
 }
 
 impl StateStoreInner {
-    /// Returns the most bytes that the flushes of both memtables write.
+    /// Returns the maximum number of bytes that the flushes of both memtables write.
     fn flush_bytes_bound(&self) -> u64 {
         let StoreLayers { memtable, immutable, base, .. } = &self.layers;
-        // A flush copies no page twice.
+        // A flush copies no page twice, so it copies at most the whole file.
         let copied = |memtable: &Arc<Memtable>| {
             (memtable.keys() as u64 * COPIED_BYTES_PER_KEY).min(base.contents.file_bytes_bound())
         };
-        // redb splits a full page into halves, and rounds a large one up to a power of two.
+        // New data can take twice its size: redb splits a full page into halves, and rounds the page of a large
+        // value up to a power of two.
         let added = 2 * (self.memtable_bytes + self.immutable_memtable_bytes) as u64;
         added + copied(memtable) + immutable.as_ref().map_or(0, copied)
     }
@@ -450,7 +465,7 @@ impl StateStoreInner {
         std::mem::replace(&mut self.layers, layers)
     }
 
-    /// Replaces the whole state. Returns the old layers, as [`Self::finish_flush`] does.
+    /// Replaces the whole state with an installed snapshot. Returns the old layers, as [`Self::finish_flush`] does.
     #[must_use]
     fn replace(&mut self, base: Arc<StateFileView>) -> StoreLayers {
         self.version += 1;

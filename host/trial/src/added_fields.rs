@@ -1,4 +1,6 @@
 //! Recognises answers that differ only by fields that the new module adds. Clients ignore such fields.
+//!
+//! `was` is the answer that the old module gave, and `would` is the answer that the new module would give.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +26,7 @@ impl AddedFields {
         count_fields(new_schema, &mut new_counts);
         let mut added = BTreeSet::new();
         for (name, new_count) in new_counts {
-            // A name counts as added even if other types of the old schema have it.
+            // Compare counts, not only names. A field `id` may be new in one type, while another type always had one.
             let old_count = old_counts.get(name).copied().unwrap_or(0);
             if new_count > old_count {
                 added.insert(name.to_owned());
@@ -35,8 +37,12 @@ impl AddedFields {
 
     /// Returns true if the JSON text `would` is `was` with some of these fields added.
     pub(crate) fn explain(&self, was: &str, would: &str) -> bool {
-        // Parsing refuses deeply nested JSON, which limits the recursion of `extends`.
-        was != would && from_str::<Value>(was).is_ok() && self.extends(was, would)
+        if was == would {
+            return false;
+        }
+        // `extends` recurses as deep as `was` is nested. The parser refuses JSON that is too deep for that.
+        let has_safe_depth = from_str::<Value>(was).is_ok();
+        has_safe_depth && self.extends(was, would)
     }
 
     /// Like [`Self::explain`], but also true for equal texts.

@@ -12,10 +12,10 @@ use crate::added_fields::AddedFields;
 
 #[derive(Debug)]
 pub struct Comparison {
-    /// The same as `new` if no module was active.
+    /// The module that gave the original answers. The same as `new` if no module was active.
     pub replaced: ModuleHash,
     pub new: ModuleHash,
-    /// `None` unless the replaced module has the codec `json`. Only its clients can skip a field that they do not know.
+    /// `None` unless the replaced module has the codec `json`. With other codecs, clients cannot skip an unknown field.
     added_fields: Option<AddedFields>,
 }
 
@@ -31,7 +31,8 @@ pub struct Difference<'a> {
 }
 
 impl Comparison {
-    /// Compares the active module of `before` with the module `new`, which is stored in `copy`.
+    /// Compares the active module of the state `before` with the module `new`, which is stored in `copy`, the copy of
+    /// the state for the trial.
     pub fn new(
         before: &dyn StateView,
         copy: &dyn StateView,
@@ -52,8 +53,9 @@ impl Comparison {
 
     /// Addresses an entry's commands to the new module.
     ///
-    /// A command with an idempotency key names its module, and any other module refuses it. A command that the
-    /// replaced module refused for this reason gets a wrong module here too, so that both results are the same.
+    /// A command with an idempotency key names its module, and any other module refuses it. So a command that named
+    /// the replaced module now names the new one. A command that named some other module was refused. It now names
+    /// the replaced module, so that the trial refuses it too.
     pub fn address(&self, entry: &mut Entry) {
         for operation in &mut entry.operations {
             if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
@@ -95,8 +97,8 @@ impl Comparison {
     }
 }
 
-/// Returns true if a client gets the result of the operation. Other results may differ, such as those of an
-/// upload of the new module, or those for a relay.
+/// Returns true if a client gets the result of the operation. Only these results are compared. Others may well differ,
+/// such as the result of uploading the new module.
 pub fn is_request(operation: &Operation) -> bool {
     match operation {
         Operation::Command { payload, .. } | Operation::KeyedCommand { payload, .. } => {
@@ -107,8 +109,10 @@ pub fn is_request(operation: &Operation) -> bool {
     }
 }
 
-/// Returns true for the reserved commands that assign a partition or carry messages. Their responses have only the
-/// library's own numbers and hashes. The reports of workers are reserved too, but their responses reach the application.
+/// Returns true for a command that the module's library handles itself, and whose response no application sees. The
+/// names of such commands begin with `quorate.`. They assign a partition, or carry messages between clusters.
+///
+/// The reports of workers (`quorate.jobs.`) do not count, because their responses reach the application.
 fn is_for_the_library(payload: &[u8]) -> bool {
     payload.strip_prefix(br#"{"quorate."#).is_some_and(|name| !name.starts_with(b"jobs."))
 }

@@ -1,11 +1,11 @@
-//! Shows payloads and results as text, for the reports of a trial. A payload may be binary, so only its module can
-//! convert it to JSON.
+//! Shows payloads and results as text, for the report of a dry run or of `quorate backup compare`. A payload may be
+//! binary, so only its module can convert it to JSON.
 
 use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn, PayloadKind};
 use quorate_core::result::{OperationResult, Response};
 use quorate_engine::Engine;
 
-/// Time for a module to convert one payload, in ticks of the query engine.
+/// Time for a module to convert one payload, in ticks of [`Engine::advance_epoch`].
 const CONVERSION_TICKS: u64 = 5;
 
 /// Lets a loaded module convert its payloads.

@@ -34,7 +34,8 @@ pub trait TrialState {
         );
     }
 
-    /// Applies an entry, and stores its writes. The returned result no longer has them.
+    /// Applies an entry, and stores its writes. The returned result no longer has them. `skips` are the operations
+    /// that the cluster did not run, on an operator's order.
     fn apply(
         &self,
         modules: &dyn Modules,
@@ -48,6 +49,7 @@ pub trait TrialState {
         Ok(applied)
     }
 
+    /// Changes the state's own record, which has the replicated time, for example.
     fn change_meta(&self, change: impl FnOnce(&mut StateMeta)) -> Result<(), Fault> {
         let mut meta = query::meta(&*self.view())?;
         change(&mut meta);
@@ -69,7 +71,7 @@ pub struct Activation<'a, S> {
     time_us: u64,
     /// Number of steps so far.
     pub steps: u32,
-    /// Fuel that these steps have used.
+    /// Fuel that these steps have used: about one unit for each WebAssembly instruction.
     pub fuel: u64,
     pub failure: Option<NotActivated>,
     /// The activation could not begin, because a migration to a different module is in progress.
@@ -90,9 +92,9 @@ impl<'a, S: TrialState> Activation<'a, S> {
         })
     }
 
-    /// Runs one step. Returns true if another step follows.
+    /// Runs one step. Returns true if another step follows. `seed` is for the module's random numbers.
     pub fn step(&mut self, modules: &dyn Modules, seed: [u8; 16]) -> Result<bool, Fault> {
-        // With time 0, the replicated clock advances by a microsecond.
+        // The replicated clock never goes back. An entry with the time 0 advances it by only a microsecond.
         let entry = Entry { time_us: 0, seed, operations: vec![self.next.clone()] };
         let mut applied = self.state.apply(modules, TRIAL_INDEX, &entry, &[])?;
         self.steps += 1;
@@ -108,7 +110,8 @@ impl<'a, S: TrialState> Activation<'a, S> {
             self.next = Operation::MigrationStep { number };
             return Ok(true);
         }
-        // Reset the clock. The replaced module does not get these entries, but both modules must see the same time.
+        // Each step has advanced the clock of the copy, but not that of the original. Set it back, so that both modules
+        // see the same time in the commands that follow.
         self.state.change_meta(|meta| meta.time_us = self.time_us)?;
         Ok(false)
     }

@@ -2,7 +2,7 @@
 //!
 //! After an activation, the module's library converts old rows and fills staged indexes, while commands keep running.
 //! It does this in small steps, each run by a timer. This file reads these timers, and asks the module for its
-//! progress.
+//! progress. A *staged* index is a new index that is filled in this way, and that queries cannot use yet.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,13 +23,15 @@ use crate::entries;
 const DESCRIBE_BACKGROUND_WORK: u8 = 19;
 /// Error code of an activation that must wait until the background work has ended.
 const WORK_PENDING: u32 = 0xffff_0013;
-/// Prefix of the keys under which the libraries note duplicates.
+/// Prefix of the keys under which a module's library notes *duplicates*: rows that have the same value in a staged
+/// unique index.
 const DUPLICATES: &[u8] = b"quorate.duplicates\0";
 
 /// A table that has work left, or whose staged indexes have duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableActivity {
     pub table: String,
+    /// `None` if no work is left.
     pub work: Option<TableWork>,
     /// The first pairs of rows that have the same value in a staged unique index.
     pub duplicates: Vec<DuplicateRows>,
@@ -45,7 +47,7 @@ pub struct TableWork {
     pub filling: Vec<String>,
     /// Rows that have been visited.
     pub done: u64,
-    /// Rows that have been counted. They are counted before the first one is visited.
+    /// Rows to visit. The library counts them before it visits the first one, so this number grows at first.
     pub total: u64,
     /// The last step has failed, and is repeated. The log of the module has the reason.
     #[serde(default)]
@@ -60,7 +62,8 @@ pub struct DuplicateRows {
 }
 
 impl TableWork {
-    /// Commands may add rows after the count, so there is always one more row until the work has ended.
+    /// Returns at least 1, because the work has not ended. `done` can exceed `total` if commands have added rows since
+    /// the count.
     pub fn rows_left(&self) -> u64 {
         self.total.saturating_sub(self.done).max(1)
     }
@@ -94,10 +97,11 @@ pub fn timers(state: &dyn StateView) -> Result<Vec<BackgroundTimer>, Fault> {
     let prefix = keys::timer(&TimerEvent::Module(BACKGROUND_TIMER).name());
     let name_start = keys::timer(&[]).len();
     let mut timers = Vec::new();
+    // One batch of up to 1,000 timers is enough.
     for (key, _) in entries::batch(state, &prefix, &[])? {
         if let Some(Timer { due_us, first_due_us, .. }) = records::read(state, &key)? {
             let name = key[name_start..].to_vec();
-            // A timer that fails is postponed.
+            // A timer that fails is postponed, so it is then due later than it first was.
             let has_failed = first_due_us != due_us;
             timers.push(BackgroundTimer { name, due_us, has_failed });
         }

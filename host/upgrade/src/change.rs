@@ -1,4 +1,5 @@
-//! The findings of the check: the ways in which a new module can lose or reinterpret data.
+//! The findings of the check that precedes a deployment: the ways in which the *new* module can lose or reinterpret
+//! the data of the *old*, active one.
 
 use std::fmt;
 
@@ -14,7 +15,9 @@ pub(crate) type DataPath = String;
 pub struct DataChange {
     /// The path of the data: a collection or a kind of timers, and the fields in it, as in `cards.remark`.
     pub place: String,
+    /// What would happen to the data.
     pub text: String,
+    /// How the module's author can avoid it.
     pub remedy: String,
 }
 
@@ -49,7 +52,8 @@ pub(crate) enum Cause {
     Leftover,
     /// The TypeScript library of 0.1.2 has stored `undefined` as `null`, and the new library tells them apart.
     Undefined,
-    /// The new module has this other field or variant at the same position.
+    /// A field or variant has moved, and a binary codec knows it only by its position. The string names the field or
+    /// variant that the new module has there.
     Moved(String),
     /// The collection changes its kind, for example from a map to a set.
     Kind { old: String, new: String },
@@ -65,11 +69,13 @@ pub(crate) enum Cause {
     Bytes,
     /// The new module traps while it rewrites the rows.
     Uncompared,
-    /// The new module's upgrade to this version would convert rows that are not older than that.
+    /// The new module adds a function that upgrades rows to this version, but the old module already has this state
+    /// version or a later one. So the function would convert rows that are not older than its version.
     LateUpgrade(u32),
 }
 
 impl Cause {
+    /// Returns a finding with this cause at `path`.
     pub(crate) fn at(self, path: &str) -> Finding {
         Finding { path: path.to_owned(), cause: self, row: None }
     }

@@ -1,5 +1,9 @@
 //! The first step of the check: compares the collections that the two modules describe, with their kinds, keys and
 //! types. A difference counts only if the collection has data that it affects. No value is decoded here.
+//!
+//! A [`Pair`] has the old (active) and the new module, and the states `before` and `after` a trial activation of the
+//! new one. The *entries* of a collection are all its keys in the state, and its *rows* are those with the module's
+//! own data. A *derived* collection, such as an index, can be rebuilt from other data.
 
 use quorate_core::state::{Fault, StateView};
 
@@ -28,10 +32,13 @@ pub(crate) fn find_removed(pair: &Pair<'_>) -> Result<Vec<Finding>, Fault> {
     Ok(found)
 }
 
-/// A rollback leaves the collections of the later module as they are, for the next deployment. That is not a loss.
+/// Returns true if the new module may lack collections that have data. Only a rollback may do that.
 ///
-/// But if the earlier module has an empty collection that the later module lacks, the later module may have renamed
-/// it. The earlier module would then miss its data.
+/// Say that version 2 has added the collection `tags`, and the operator goes back to version 1. The data of `tags`
+/// stays for the next deployment, so nothing is lost.
+///
+/// But version 2 may also have renamed `labels` to `tags`. Version 1 would then miss its data. The sign of this is a
+/// collection that only version 1 has, and that is empty. In that case, the result is false.
 fn may_leave_collections_behind(pair: &Pair<'_>) -> Result<bool, Fault> {
     let mut may_leave = pair.is_rollback;
     for new in &pair.new.description.collections {
@@ -88,7 +95,8 @@ pub(crate) fn compare(
         return compare_renamed(pair, old, new);
     }
     if old.kind != new.kind {
-        // When an index is prepared, it deletes the entries that it finds under its name. So none is left to look for.
+        // If the collection becomes an index, filling that index has already deleted the old entries. They are lost,
+        // although none is left to find.
         if new.is_index() || has_unconverted_entry(pair, &new.prefix())? {
             let cause = Cause::Kind { old: old.kind.clone(), new: new.kind.clone() };
             return Ok(vec![cause.at(&new.name)]);
@@ -131,7 +139,7 @@ fn compare_rows_in_use(
     let upgrade = pair.upgrade;
     let prefix = new.rows_prefix();
     let mut found = Vec::new();
-    // A migration that converts the values leaves their keys as they are.
+    // A key has the old type unless the migration has created it. A migration may rewrite a value under its old key.
     let is_old_key =
         |key: &[u8]| !(upgrade.is_written)(key) || matches!(upgrade.before.get(key), Ok(Some(_)));
     if let Some((key, _)) = entries::find(upgrade.after, &prefix, is_old_key)? {
@@ -139,7 +147,7 @@ fn compare_rows_in_use(
     }
     if has_unconverted_entry(pair, &prefix)? {
         found.extend(compare_value_types(old, new));
-        // The old module has already passed this state version, so its rows must not be upgraded to it.
+        // An upgrade is for rows from before its version. These rows were written at that state version, or later.
         if let Some(row_upgrade) = new.upgrade_for(old)
             && row_upgrade.version <= pair.old_state_version
         {

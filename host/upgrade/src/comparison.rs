@@ -1,5 +1,6 @@
-//! Runs the two steps of the check, first over the descriptions and then over the rows, and turns their findings into
-//! errors and warnings.
+//! Runs the check for data that a new module would lose or reinterpret, and turns its findings into errors and
+//! warnings. The first step compares how the old and the new module (a [`Pair`]) describe their types. The second step
+//! compares what they read from the stored rows.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub struct Comparison {
     pub changes: Vec<DataChange>,
     /// Says what was not compared.
     pub warnings: Vec<String>,
-    /// True if rows were left out that may have lost values.
+    /// True if some rows were not compared, so a loss may be undetected.
     pub is_unfinished: bool,
     /// True if a migration that the module's author wrote runs. Otherwise the activation leaves all rows as they are.
     pub migrates: bool,
@@ -30,8 +31,8 @@ pub struct Comparison {
 struct RowSearch<'a> {
     old: Option<&'a Collection>,
     new: &'a Collection,
-    /// Fields and variants that the new type lacks. They are reported only if the search does not finish. Otherwise
-    /// the rows have shown whether any value is lost.
+    /// Fields and variants that the new type lacks. That is a loss only if some row has a value in them, which the
+    /// search finds out. If the search does not finish, all suspects are reported.
     suspects: Vec<Finding>,
 }
 
@@ -83,7 +84,7 @@ fn compare_descriptions<'a>(
         findings.retain(|finding| !pair.is_dropped(finding));
         let (suspects, proven): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|finding| finding.cause == Cause::Unchecked);
-        // A codec without field names cannot show more than the changed types have shown.
+        // Rows in a binary codec have no field names. So after a proven change, they would show nothing new.
         let rows_may_show_more = proven.is_empty() || new.is_json();
         if rows_may_show_more && !new.is_timers() && !new.is_derived() {
             searches.push(RowSearch { old, new, suspects });
@@ -100,7 +101,8 @@ fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Compar
         if pair.is_dropped(&finding) || !reported_paths.insert(finding.path.clone()) {
             continue;
         }
-        // After a rollback, the next deployment is expected to find the data of the withdrawn module.
+        // A rollback leaves the data of the withdrawn module behind. The next deployment usually wants that data back,
+        // so it gets only a warning.
         let is_expected = finding.cause == Cause::Leftover && pair.follows_rollback;
         let change = DataChange {
             text: finding.text(),

@@ -15,10 +15,11 @@ pub(crate) struct Description {
     /// The data that the module drops on purpose.
     #[serde(default)]
     pub(crate) dropped: Vec<DataPath>,
-    /// The module ignores any kind of timers that is not in `collections`.
+    /// If true, the module ignores any kind of timers that is not in `collections`.
     #[serde(default)]
     pub(crate) lists_timers: bool,
-    /// The module itself refuses a migration that would skip the migration of a version in between.
+    /// If true, the module itself refuses to jump over a state version that has a migration of its own, such as from
+    /// 1 to 3 without the migration to 2. Otherwise the check warns of such a jump.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
     /// The oldest state version from which the module needs no migration, but only upgrades of rows.
@@ -38,14 +39,17 @@ pub(crate) struct Collection {
     pub(crate) name: String,
     /// For example `map`, `index` or `timers`. Empty if the module does not describe its types.
     pub(crate) kind: String,
-    /// The bytes between the name and the key of a row. Entries without them belong to the library.
+    /// In a stored key, the marker between the collection's name and the key of a row. Keys without this marker are
+    /// bookkeeping of the module's library.
     #[serde(default)]
     pub(crate) rows: Vec<u8>,
+    /// The encoding of the values, such as `json`.
     #[serde(default)]
     pub(crate) codec: String,
+    /// The type of the values.
     #[serde(default)]
     pub(crate) value: Type,
-    /// The version in which rows are written, unless it is 1.
+    /// The version in which rows are written. `None` stands for 1.
     version: Option<u32>,
     #[serde(default)]
     upgrades: Vec<RowUpgrade>,
@@ -124,17 +128,18 @@ impl Collection {
         self.version.unwrap_or(1)
     }
 
-    /// Returns the type with which the module reads the rows that `other` writes.
-    pub(crate) fn type_for(&self, other: &Self) -> &Type {
-        match self.upgrade_for(other) {
+    /// Returns the type with which this module reads the rows of `writer`, the same collection in another module.
+    /// Rows of an older version are read with the input type of their first upgrade.
+    pub(crate) fn type_for(&self, writer: &Self) -> &Type {
+        match self.upgrade_for(writer) {
             Some(upgrade) => &upgrade.old,
             None => &self.value,
         }
     }
 
-    /// Returns the first upgrade that the rows of `other` need.
-    pub(crate) fn upgrade_for(&self, other: &Self) -> Option<&RowUpgrade> {
-        self.upgrades.iter().find(|upgrade| upgrade.version > other.version())
+    /// Returns the first upgrade that the rows of `writer` need.
+    pub(crate) fn upgrade_for(&self, writer: &Self) -> Option<&RowUpgrade> {
+        self.upgrades.iter().find(|upgrade| upgrade.version > writer.version())
     }
 
     pub(crate) fn is_timers(&self) -> bool {
@@ -160,6 +165,7 @@ impl Collection {
 }
 
 impl Type {
+    /// Returns true for the scalar with this name, such as `null`.
     pub(crate) fn is(&self, scalar: &str) -> bool {
         matches!(self, Self::Scalar(name) if name == scalar)
     }

@@ -3,6 +3,9 @@
 //! ```text
 //! prefix of the namespace | name of the collection | 0 | marker of rows, if any | key of the row
 //! ```
+//!
+//! An *entry* here is a key of the state with its value, not an entry of the log. The namespace is that of the module's
+//! data, or that of its timers.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};
@@ -76,7 +79,7 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Returns the next entries with `prefix`, after those of the batch `previous`.
+/// Returns the next entries with `prefix`, after those of the batch `previous`. For the first batch, pass `&[]`.
 pub(crate) fn batch(
     state: &dyn StateView,
     prefix: &[u8],
@@ -120,14 +123,14 @@ pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<S
         let Some(key) = next else { break };
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let ends_with_zero = name.len() < key.len();
-        // The libraries' own timers have an empty name: they begin with a zero byte.
+        // A key without a zero byte belongs to no collection. An empty name is that of the libraries' own timers.
         if ends_with_zero
             && !name.is_empty()
             && let Ok(name) = str::from_utf8(name)
         {
             names.push(name.to_owned());
         }
-        // Skip all other keys with this name.
+        // Skip the rest of this collection. Its keys begin with `name | 0`, so they all sort before `name | 1`.
         start = [&root, name, &[1]].concat();
     }
     Ok(names)

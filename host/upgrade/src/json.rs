@@ -8,7 +8,7 @@
 
 use serde_json::{Map, Value};
 
-/// Characters of a value that a message shows.
+/// Maximum number of characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 40;
 /// Begins the string that stands for a long integer.
 const LONG_INTEGER: &str = "\u{0}integer ";
@@ -62,6 +62,7 @@ fn token_length(json: &str) -> Option<usize> {
         let number_end = json.find(|char: char| !"0123456789+-.eE".contains(char));
         return Some(number_end.unwrap_or(json.len()));
     }
+    // Begin after the opening quote.
     let mut offset = 1;
     loop {
         match json.as_bytes().get(offset)? {
@@ -72,7 +73,7 @@ fn token_length(json: &str) -> Option<usize> {
     }
 }
 
-/// Returns true for an integer that neither 64 bits nor a float can hold.
+/// Returns true for an integer that fits neither into 64 bits nor exactly into a float.
 fn would_be_rounded(token: &str) -> bool {
     let is_integer = token.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
     is_integer

@@ -2,8 +2,8 @@
 //! vanishes from its row, but is not lost.
 //!
 //! This file counts the scalars (strings, numbers and booleans) that the other collections have gained. A row that has
-//! lost a value then *claims* its scalars. Many rows may claim the same string. But numbers and booleans are often equal
-//! by chance, so each gained one can be claimed only once.
+//! lost a value then *claims* the scalars of that value. Many rows may claim the same value if it contains a string.
+//! But numbers and booleans are often equal by chance, so a value without a string uses up the copies that it claims.
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
@@ -28,7 +28,8 @@ pub(crate) struct MovedValues {
 }
 
 impl MovedValues {
-    /// Scans the rows that the migration has written to all collections but `source`.
+    /// Scans the rows that the migration has written to all collections but `source`, whose rows have lost values.
+    /// `pair` has both modules, and the states before and after the migration.
     pub(crate) fn collect(pair: &Pair<'_>, source: &Collection) -> Result<Self, Fault> {
         let mut moved = Self { gained: HashMap::new() };
         for target in &pair.new.description.collections {
@@ -39,6 +40,7 @@ impl MovedValues {
         Ok(moved)
     }
 
+    /// Adds the scalars that the keys and values of `target` have gained.
     fn add_collection(
         &mut self,
         pair: &Pair<'_>,
@@ -49,16 +51,18 @@ impl MovedValues {
         let prefix = target.rows_prefix();
         let was_in_use = pair.old.description.find(&target.name, Namespace::Data).is_some();
         let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
-        while !rows.is_empty() && (upgrade.goes_on)(0) {
+        // `goes_on` can end the check early. It takes the number of newly compared rows, and this scan compares none.
+        let may_continue = || (upgrade.goes_on)(0);
+        while !rows.is_empty() && may_continue() {
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
-                // A value may have moved into the key, unless that is merely the key of a row in `source`.
+                // A value may have moved into the key. But a key that `source` had too is only a copy of that key.
                 let row_key = &key[prefix.len()..];
                 let source_key = [&source.rows_prefix(), row_key].concat();
                 if upgrade.before.get(&source_key)?.is_none() {
                     self.add_key(row_key);
                 }
-                // If the old module does not use the collection, a rollback may have left the same row in it. All its
-                // values count as gained then.
+                // A collection that the old module does not use may still have rows, from a deployment that was rolled
+                // back. Ignore them, or a migration that writes the same rows again would seem to gain nothing.
                 let earlier = if was_in_use { upgrade.before.get(key)? } else { None };
                 self.add_value(value, earlier.as_deref());
             }
@@ -67,18 +71,19 @@ impl MovedValues {
         Ok(())
     }
 
-    /// Returns true if all scalars of a lost value have arrived in other collections. Uses up the copies that it
-    /// finds, unless the value has a string.
+    /// Returns true if all scalars of a lost value have arrived in other collections. A value without a string uses up
+    /// one copy of each scalar that is found, even if a later scalar is missing.
     pub(crate) fn claim(&self, value: &Value) -> bool {
         if self.gained.is_empty() {
             return false;
         }
         let mut parts = scalars(value, "");
+        // The usual defaults, `false`, `""` and 0, need not arrive anywhere.
         parts.retain(|part| !is_zero(part.value));
-        let may_be_shared = parts.iter().any(|part| part.value.is_string());
+        let has_string = parts.iter().any(|part| part.value.is_string());
         for part in parts {
             let Some(unclaimed) = self.gained.get(&digest(part.value)) else { return false };
-            if may_be_shared {
+            if has_string {
                 continue;
             }
             if unclaimed.get() == 0 {
@@ -105,7 +110,7 @@ impl MovedValues {
         }
     }
 
-    /// The types of a key are not known here. So this adds every string and integer that its bytes may stand for.
+    /// Adds every string and integer that the bytes of a key may stand for, because its types are not known here.
     fn add_key(&mut self, key: &[u8]) {
         let mut rest = key;
         while let Some(end) = rest.windows(2).position(|window| window == STRING_END) {
@@ -119,7 +124,7 @@ impl MovedValues {
         }
     }
 
-    /// `bytes` is a string, which may be preceded by a field of fixed length.
+    /// Adds the string at the end of `bytes`, once for each width that a field in front of it may have.
     fn add_possible_strings(&mut self, bytes: &[u8]) {
         for skipped in KEY_FIELD_BYTES {
             if let Some(rest) = bytes.get(skipped..)

@@ -2,13 +2,13 @@
 //!
 //! Both modules may write the same bytes for such a row although they assume different values, and a module cannot be
 //! asked for a default. So this file finds defaults by experiment. It inserts candidate values into the field, and lets
-//! a module rewrite the row. The candidate that the module leaves out again is its default. The old module's default
-//! must also be the new module's.
+//! a module *rewrite* the row: decode it, and encode it again. The candidate that the module leaves out again is its
+//! default. The old module's default must also be the new module's.
 
 use std::collections::BTreeMap;
 
 use quorate_core::state::Fault;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::change::{Cause, DataPath, Finding};
 use crate::description::{Member, Type, is_number};
@@ -23,11 +23,16 @@ const ROUND_INTEGERS: [i64; 9] =
 const FRACTIONS: [f64; 4] = [0.1, 0.25, 0.5, 1.5];
 /// Bytes of rows in one call of a module. The size of its response is limited, and a row may be large.
 const CALL_BYTES: usize = 1 << 20;
+// A message uses these words for a default that is not among the candidates.
+const UNKNOWN_OLD: &str = "the default";
+const UNKNOWN_NEW: &str = "another value";
 
+/// Searches the rows of one collection. `old` is the active module, and `new` is the one that would replace it.
 pub(crate) struct OmittedFields<'a> {
     old: Side<'a>,
     new: Side<'a>,
-    /// The required fields of the old type that no row has left out so far, by the path of their struct.
+    /// The fields that are still to be tried, by the path of their struct, such as `cards.owner`. These are the
+    /// fields of the old type that are not optional, and that no row has left out so far.
     untried: BTreeMap<DataPath, Vec<&'a Member>>,
     /// Fields whose default could not be found.
     pub(crate) unknown: Vec<DataPath>,
@@ -48,7 +53,7 @@ struct SampleRow<'r> {
     json: &'r Value,
     /// The row as the old module rewrites it.
     by_old: &'r [u8],
-    /// The row as the new module rewrites it, without an upgrade.
+    /// The row as the new module rewrites it, without upgrading it to a newer row version.
     by_new: &'r [u8],
 }
 
@@ -103,8 +108,8 @@ impl<'a> OmittedFields<'a> {
         Ok(found)
     }
 
-    /// Walks `value`, and moves the fields that it leaves out from `untried` to `omissions`. Skips the fields that the
-    /// new type lacks. `path` and the JSON pointer `pointer` both lead to `value`.
+    /// Walks `value`, and moves the fields that it leaves out from `untried` to `omissions`. `path` locates `value` in
+    /// the type, as in `cards.votes`, and `pointer` locates it in the row, as in `/votes/3`.
     fn take_omissions(
         &mut self,
         values: &ValueComparison<'_>,
@@ -117,22 +122,7 @@ impl<'a> OmittedFields<'a> {
             self.take_omissions(values, item, path, &format!("{pointer}/{index}"), omissions);
         }
         let Some(fields) = value.as_object() else { return };
-        if let Some(untried) = self.untried.get_mut(path) {
-            let is_absent =
-                |member: &mut &Member| !member.names.iter().any(|name| fields.contains_key(name));
-            for member in untried.extract_if(.., is_absent) {
-                let mut names = member.names.iter();
-                let shared_name =
-                    names.find(|name| values.is_in_new_type(&format!("{path}.{name}")));
-                let Some(name) = shared_name else { continue };
-                omissions.push(Omission {
-                    path: format!("{path}.{name}"),
-                    object_pointer: pointer.to_owned(),
-                    name,
-                    field_type: &member.value_type,
-                });
-            }
-        }
+        self.take_absent_fields(values, fields, path, pointer, omissions);
         for (name, field) in fields {
             if field.is_array() || field.is_object() {
                 let field_path = values.member_path(path, name);
@@ -142,32 +132,68 @@ impl<'a> OmittedFields<'a> {
         }
     }
 
+    /// Like [`Self::take_omissions`], for a single object, without the objects inside it.
+    fn take_absent_fields(
+        &mut self,
+        values: &ValueComparison<'_>,
+        fields: &Map<String, Value>,
+        path: &str,
+        pointer: &str,
+        omissions: &mut Vec<Omission<'a>>,
+    ) {
+        let Some(untried) = self.untried.get_mut(path) else { return };
+        // A field has several names if it has aliases.
+        let is_absent =
+            |member: &mut &Member| !member.names.iter().any(|name| fields.contains_key(name));
+        for member in untried.extract_if(.., is_absent) {
+            let mut names = member.names.iter();
+            let shared_name = names.find(|name| values.is_in_new_type(&format!("{path}.{name}")));
+            // If the new type lacks the field, it has no default to compare.
+            let Some(name) = shared_name else { continue };
+            omissions.push(Omission {
+                path: format!("{path}.{name}"),
+                object_pointer: pointer.to_owned(),
+                name,
+                field_type: &member.value_type,
+            });
+        }
+    }
+
     /// Returns how the default of a field has changed, or `None` if no change was found.
     fn compare_defaults(
         &mut self,
         omission: &Omission<'_>,
         row: &SampleRow<'_>,
     ) -> Result<Option<Cause>, Fault> {
-        // A message uses these words for a default that is not among the candidates.
-        const UNKNOWN_OLD: &str = "the default";
-        const UNKNOWN_NEW: &str = "another value";
         let defaults = self.find_defaults(omission, row)?;
+        // Each list has one value if the default was found. Several values tell nothing.
         let cause = match (defaults.old.as_slice(), defaults.new.as_slice()) {
             ([old], new) if !new.contains(old) => {
                 let new = new.first().map_or_else(|| UNKNOWN_NEW.to_owned(), shown);
                 Cause::Value { old: shown(old), new }
             }
             ([], [new]) => Cause::Value { old: UNKNOWN_OLD.to_owned(), new: shown(new) },
-            ([], []) if self.new_module_writes_other_value(omission, row)? => {
-                Cause::Value { old: UNKNOWN_OLD.to_owned(), new: UNKNOWN_NEW.to_owned() }
-            }
-            ([], []) if matches!(omission.field_type, Type::Scalar(name) if name != "any") => {
-                self.unknown.push(omission.path.clone());
-                return Ok(None);
-            }
+            ([], []) => return self.compare_unknown_defaults(omission, row),
             _ => return Ok(None),
         };
         Ok(Some(cause))
+    }
+
+    /// Handles a field whose default is not among the candidates in either module. If no change can be shown, a scalar
+    /// field is added to `unknown`.
+    fn compare_unknown_defaults(
+        &mut self,
+        omission: &Omission<'_>,
+        row: &SampleRow<'_>,
+    ) -> Result<Option<Cause>, Fault> {
+        if self.new_module_writes_other_value(omission, row)? {
+            let cause = Cause::Value { old: UNKNOWN_OLD.to_owned(), new: UNKNOWN_NEW.to_owned() };
+            return Ok(Some(cause));
+        }
+        if matches!(omission.field_type, Type::Scalar(name) if name != "any") {
+            self.unknown.push(omission.path.clone());
+        }
+        Ok(None)
     }
 
     /// Inserts each candidate into the row, and returns those that each module leaves out again.

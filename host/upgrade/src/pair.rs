@@ -1,11 +1,14 @@
 //! The context that all steps of a comparison share: the two modules, and how they relate.
+//!
+//! The comparison finds stored data that the *new* module would lose. The *old* module is the active one.
 
 use crate::change::Finding;
 use crate::upgrade::Upgrade;
 use crate::version::Version;
 
-/// The two versions of an [`Upgrade`]. At least one of them describes its types.
+/// The two modules of an [`Upgrade`]. At least one of them can describe the types that it stores.
 pub(crate) struct Pair<'a> {
+    /// Has the states before and after a trial activation of the new module.
     pub(crate) upgrade: &'a Upgrade<'a>,
     pub(crate) old: &'a Version<'a>,
     pub(crate) new: &'a Version<'a>,
@@ -13,7 +16,7 @@ pub(crate) struct Pair<'a> {
     pub(crate) is_rollback: bool,
     /// The old module came back by a rollback, which may have left data of the module that it replaced.
     pub(crate) follows_rollback: bool,
-    /// The new module has a higher state version.
+    /// The new module has a higher state version: the number with which a module names the layout of its data.
     pub(crate) migrates_up: bool,
     pub(crate) old_state_version: u32,
 }

@@ -1,4 +1,5 @@
-//! Tells a module's author how to fix a finding, with code in the module's own language.
+//! Tells a module's author how to fix a *finding*: stored data that the new version of the module would lose or
+//! reinterpret. The advice has code in the module's own language.
 
 use crate::change::{Cause, Finding};
 
@@ -13,6 +14,7 @@ struct Snippets {
 }
 
 impl Snippets {
+    /// `path` names the data, such as `cards.remark`. Returns `None` for a language without a library.
     fn new(language: &str, path: &str) -> Option<Self> {
         let field = path.rsplit('.').next().unwrap_or_default();
         match language {

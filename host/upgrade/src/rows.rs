@@ -1,5 +1,8 @@
-//! The second step of the check: lets both modules rewrite the rows of one collection, and finds the values that
-//! would be lost or changed.
+//! Finds the values in the rows of one collection that a deployment would lose or change. The *old* module is the
+//! active one, and the *new* module would replace it.
+//!
+//! The new module can convert rows in two ways. A *migration* changes the stored data at the activation. An *upgrade*
+//! converts a single row whenever the module reads it.
 //!
 //! A module rewrites a row by decoding it and encoding it again. The result shows what the module has understood. It
 //! also has a *row version*, which rises when the module upgrades the row. The two results for a row decide what is
@@ -11,6 +14,9 @@
 //! | the same version, but different bytes | the type has changed | every value must survive |
 //! | a higher version | the new module upgrades the row | the upgrade must forget no field |
 //! | a lower version | a rollback of an upgrade | the old module must get its own row back from the result |
+//!
+//! A [`Pair`] has the two modules. Its field `upgrade` describes the whole deployment, with the states before and after
+//! a trial activation. A module is *undescribed* if it cannot report its types, and then it cannot rewrite rows either.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -36,13 +42,13 @@ const FINDINGS_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) struct RowFindings {
     pub(crate) found: Vec<Finding>,
-    /// False if rows were left out.
+    /// False if the search ended before the last row.
     pub(crate) is_finished: bool,
     /// Fields that rows leave out, and whose default could not be found.
     pub(crate) unknown_defaults: Vec<DataPath>,
 }
 
-/// A row in three forms.
+/// The key of a row, and its value in three forms.
 #[derive(Clone, Copy)]
 struct Row<'r> {
     key: &'r [u8],
@@ -70,11 +76,15 @@ pub(crate) struct RowComparison<'a> {
     old: Option<&'a Collection>,
     new: &'a Collection,
     values: ValueComparison<'a>,
-    /// The rows may come from the TypeScript library of 0.1.2, and the new type tells `undefined` from `null`.
+    /// The rows may come from the TypeScript library of release 0.1.2, which stored `undefined` as `null`, and the new
+    /// type tells the two apart.
     may_have_undefined: bool,
+    /// Finds changed defaults of the fields that rows leave out. `None` without `old`.
     omitted: Option<OmittedFields<'a>>,
+    /// Finds the fields that an upgrade of rows ignores.
     unused: UnusedFields<'a>,
-    /// Expensive, and so collected only when a migration first seems to have forgotten a field.
+    /// The values that a migration has moved to other collections. Expensive, and so collected only when a migration
+    /// first seems to have forgotten a field.
     moved: Option<MovedValues>,
     /// The first finding for each path.
     found: BTreeMap<DataPath, Finding>,
@@ -90,6 +100,8 @@ impl<'a> RowComparison<'a> {
         let old = old.filter(|old| {
             !pair.new.is_described || (old.kind == new.kind && old.codec == new.codec)
         });
+        // The collection whose type the stored rows have. `a.type_for(b)` is the type with which `a` reads the rows of
+        // `b`. It differs from `a.value` if `a` must upgrade them.
         let writer = old.unwrap_or(new);
         let values = ValueComparison::new(&new.name, writer.type_for(new), &new.value);
         let may_have_undefined = !pair.old.is_described
@@ -112,10 +124,11 @@ impl<'a> RowComparison<'a> {
 
     /// Goes through the rows in batches, until the caller stops it or there are enough findings.
     pub(crate) fn run(mut self) -> Result<RowFindings, Fault> {
-        let upgrade = self.pair.upgrade;
-        let state = upgrade.changed.unwrap_or(upgrade.after);
+        let deployment = self.pair.upgrade;
+        // A repeated check looks only at the rows that have changed since the previous one.
+        let state = deployment.changed.unwrap_or(deployment.after);
         let prefix = self.described_side().collection.rows_prefix();
-        // An undescribed module cannot rewrite rows, so its fields are probed instead.
+        // An undescribed module cannot rewrite rows. A probe finds out by experiment which fields it reads.
         let mut probe = None;
         if !self.pair.new.is_described {
             probe = Some(FieldProbe::new(self.pair.new, &self.new.name, self.old));
@@ -131,7 +144,7 @@ impl<'a> RowComparison<'a> {
                 }
                 Some(probe) => self.probe_batch(probe, &rows)?,
             }
-            let goes_on = (upgrade.goes_on)(rows.len());
+            let goes_on = (deployment.goes_on)(rows.len());
             rows = entries::batch(state, &prefix, &rows)?;
             if !goes_on || self.has_enough_findings() {
                 break;
@@ -153,6 +166,7 @@ impl<'a> RowComparison<'a> {
         Ok(())
     }
 
+    /// Lets both modules rewrite the rows, sorts the rows into groups, and checks each group.
     fn compare_batch(&mut self, rows: &[Entry]) -> Result<(), Fault> {
         let stored_values = rows.iter().map(|(_, value)| &**value);
         let Some(rewritten_by_new) = self.pair.new.rewrite(self.new, stored_values)? else {
@@ -170,10 +184,11 @@ impl<'a> RowComparison<'a> {
             let mut by_old = rewritten_by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
             if is_migrated {
-                // A migration down is expected to drop what the later version has added.
+                // A migration down, in a rollback, is expected to drop what the later version has added.
                 if self.pair.migrates_up {
                     self.check_migration(key, by_old, stored)?;
                 }
+                // From here on, the new module must only preserve what its migration has written.
                 by_old = stored;
             }
             self.check_undefined(key, stored)?;
@@ -208,7 +223,8 @@ impl<'a> RowComparison<'a> {
             Ordering::Equal if row.by_new == row.by_old => {}
             Ordering::Equal => groups.differing.push(row),
             Ordering::Greater => groups.upgraded.push(row),
-            // The rollback meets a row that the withdrawn upgrade has never converted.
+            // The old module upgrades this row when it reads it, but has never stored the result. So the new
+            // module finds the row in its own version.
             Ordering::Less if row.by_new == row.stored => {}
             Ordering::Less => groups.downgraded.push(row),
         }
@@ -225,6 +241,7 @@ impl<'a> RowComparison<'a> {
         let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
         let mut found = self.forgotten_by_migration(&before, &after);
         if !found.is_empty() && self.moved.is_none() {
+            // The values may have moved to other collections. Collect those, and look again.
             self.moved = Some(MovedValues::collect(self.pair, self.new)?);
             found = self.forgotten_by_migration(&before, &after);
         }
@@ -232,6 +249,7 @@ impl<'a> RowComparison<'a> {
     }
 
     fn forgotten_by_migration(&self, before: &Value, after: &Value) -> Vec<Finding> {
+        // A value may vanish if the module declares that it drops the field, or if another collection has gained it.
         let is_excused = |path: &str, value: &Value| {
             self.pair.is_dropped(&Cause::Forgotten.at(path))
                 || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
@@ -255,7 +273,8 @@ impl<'a> RowComparison<'a> {
         self.add_all(found, row.key)
     }
 
-    /// Checks that an upgrade has the same result, whether or not the old module has stored the row again.
+    /// A stored row can differ from what the old module reads, for example if it lacks a field with a default. Checks
+    /// that the upgrade has the same result for both forms of the row.
     fn check_upgrade_input(&mut self, upgraded: &[Row<'_>]) -> Result<(), Fault> {
         let rows: Vec<&Row<'_>> = upgraded.iter().filter(|row| row.stored != row.by_old).collect();
         if rows.is_empty() {
@@ -280,7 +299,8 @@ impl<'a> RowComparison<'a> {
                 new_bytes: row.by_new,
             };
             let ignored_paths = self.unused.find(&self.values, &upgraded_row)?;
-            // Where the experiment has decided whether the upgrade uses a field, do not guess from the values.
+            // `unused` changes a field, and looks if the upgrade's result changes. `forgotten` only guesses from the
+            // values, so it must skip the fields that this experiment has decided.
             let is_excused = |path: &str, _: &Value| {
                 self.pair.is_dropped(&Cause::Forgotten.at(path)) || self.unused.is_decided(path)
             };
@@ -340,15 +360,18 @@ impl<'a> RowComparison<'a> {
         else {
             return self.add(Cause::Bytes.at(&self.new.name), key);
         };
-        let found = self.values.compare(&expected, &actual, &Value::Null, &self.new.name);
+        let no_round_trip = Value::Null;
+        let found = self.values.compare(&expected, &actual, &no_round_trip, &self.new.name);
         self.add_all(found, key)
     }
 
-    /// Finds the values that the new module drops or reads differently, and the leftovers that it revives.
+    /// Finds the values that the new module drops or reads differently. Also finds the leftovers that it revives:
+    /// fields of an earlier module that are still stored, and that the old module ignores.
     fn check_differing(&mut self, differing: &[Row<'_>]) -> Result<(), Fault> {
         if differing.is_empty() {
             return Ok(());
         }
+        // A field that the new module leaves out is not lost if the old module fills in the same value again.
         let round_trips = self.rewrite_by_old(differing.iter().map(|row| row.by_new))?;
         let knows_old_type = self.pair.old.is_described && self.old.is_some();
         let may_revive_leftovers = knows_old_type && !self.pair.is_rollback;
@@ -380,10 +403,10 @@ impl<'a> RowComparison<'a> {
     }
 
     /// Returns the value that a row had before the migration. For a row that the migration has added, returns its
-    /// present value.
+    /// current value.
     fn value_before_migration(&self, (key, value): &Entry) -> Result<StoredValue, Fault> {
-        let upgrade = self.pair.upgrade;
-        if !(upgrade.is_written)(key) {
+        let deployment = self.pair.upgrade;
+        if !(deployment.is_written)(key) {
             return Ok(value.clone());
         }
         let mut old_key = match self.old {
@@ -392,7 +415,7 @@ impl<'a> RowComparison<'a> {
             _ => self.new.rows_prefix(),
         };
         old_key.extend_from_slice(self.new.row_key(key));
-        Ok(upgrade.before.get(&old_key)?.unwrap_or_else(|| value.clone()))
+        Ok(deployment.before.get(&old_key)?.unwrap_or_else(|| value.clone()))
     }
 
     /// Returns a module that describes the collection, if possible the new one.

@@ -3,16 +3,20 @@
 //! The rules depend on the codec. A binary codec stores no names, so fields and variants are matched by position.
 //! JSON stores names, so they are matched by name. Most changes of a type make JSON fail to decode, which a different
 //! check reports. This file looks for the changes that decode without an error.
+//!
+//! A *member* is a field of a struct, or a variant of an enum. It has several names if it has aliases.
 
 use crate::change::{Cause, Finding};
 use crate::description::{Member, Type, is_number};
 
-/// Scalars that JSON writes like a plain number or string, although they mean something else. Each is listed with the
-/// class that it looks like.
+/// Pairs of classes of scalars (see [`class_of`]) that look the same in JSON, but mean different things. Either one
+/// decodes as the other without an error.
 const LOOKALIKES: [(&str, &str); 2] = [("timestamp", "number"), ("bytes", "string")];
 
 /// Returns the parts of `old` that `new` reads with a different meaning, and those that it lacks. The latter
 /// have [`Cause::Unchecked`]: they matter only if a row has a value there.
+///
+/// `path` is the name of the collection. Each finding extends it with field names, as in `cards.remark`.
 pub(crate) fn compare(codec: &str, old: &Type, new: &Type, path: &str) -> Vec<Finding> {
     let mut found = Vec::new();
     match codec {
@@ -79,9 +83,9 @@ fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) 
             }
             Type::Map(key, value) => map_by_name(key, value, &readers, path, found),
             Type::Fields(members) | Type::Variants(members) => {
-                let mut own_readers = readers.clone();
-                own_readers.retain(|reader| !have_different_tags(old, reader));
-                members_by_name(members, &own_readers, path, found);
+                let mut possible_readers = readers.clone();
+                possible_readers.retain(|reader| !have_different_tags(old, reader));
+                members_by_name(members, &possible_readers, path, found);
             }
             Type::Optional(_) | Type::Union(_) => {
                 unreachable!("`alternatives` has unwrapped these")
@@ -105,7 +109,8 @@ fn find_lookalikes_read_as_any(
     });
 }
 
-/// Reports a scalar that no reader has, if a reader would take it for its lookalike.
+/// Reports a scalar that would be read as its lookalike, such as a timestamp as a number. That happens only if no
+/// reader has the scalar's own class.
 fn scalar_by_name(old: &str, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
     let reader_of_class = |class: &str| {
         readers
@@ -140,7 +145,7 @@ fn map_by_name(key: &Type, value: &Type, readers: &[&Type], path: &str, found: &
 }
 
 fn members_by_name(members: &[Member], readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
-    // A variant without content is a string, and fails to decode if it is unknown.
+    // Skip the variants without content. Each is a plain string, which fails to decode if the new type lacks it.
     for member in members.iter().filter(|member| !member.value_type.is("null")) {
         for name in &member.names {
             let member_path = format!("{path}.{name}");
@@ -154,7 +159,7 @@ fn members_by_name(members: &[Member], readers: &[&Type], path: &str, found: &mu
     }
 }
 
-/// Groups the scalars that have the same meaning in JSON.
+/// Returns the *class* of a scalar. Scalars of one class have the same meaning in JSON, such as all numbers.
 fn class_of(scalar: &str) -> &str {
     match scalar {
         "uuid" | "char" => "string",
@@ -217,7 +222,8 @@ fn member_types<'a>(readers: &[&'a Type], name: Option<&String>) -> Vec<&'a Type
     types
 }
 
-/// Returns true if two structs are different variants of a tagged union, so that neither reads the other's values.
+/// Returns true if two structs are different variants of a tagged union, such as `{ kind: "circle", … }` and
+/// `{ kind: "square", … }`. Neither reads the other's values.
 fn have_different_tags(one: &Type, other: &Type) -> bool {
     let (Type::Fields(fields), Type::Fields(other_fields)) = (one, other) else { return false };
     fields
@@ -225,7 +231,7 @@ fn have_different_tags(one: &Type, other: &Type) -> bool {
         .any(|field| other_fields.iter().any(|other_field| are_different_tags(field, other_field)))
 }
 
-/// Returns true if two fields have the same name, and are enums without a common variant.
+/// Returns true if two fields have the same name, and no common value. The type of a tag such as `kind` is an enum.
 fn are_different_tags(one: &Member, other: &Member) -> bool {
     let Type::Variants(tags) = &one.value_type else { return false };
     let Type::Variants(other_tags) = &other.value_type else { return false };

@@ -1,5 +1,5 @@
 //! Learns what it can about a module that does not describe its types: one from release 0.1.2 or earlier, or one that
-//! uses neither of the libraries.
+//! uses neither the Rust nor the TypeScript library.
 //!
 //! Such a module may still have the export that checks its data. Running that check on single entries shows which
 //! collections the module knows, and which fields it reads.
@@ -24,13 +24,22 @@ pub(crate) fn guess_collections(
     module: &mut Version<'_>,
     other: &Version<'_>,
 ) -> Result<(), Fault> {
+    guess_data_collections(upgrade, module)?;
+    guess_timers(upgrade, module, other)
+}
+
+/// Lets the module check the first entry of each stored collection. It knows the collection unless it reports that
+/// entry as unknown.
+fn guess_data_collections(upgrade: &Upgrade<'_>, module: &mut Version<'_>) -> Result<(), Fault> {
     let is_new_module = module.hash == upgrade.new;
     for name in entries::names(upgrade.after, Namespace::Data)? {
+        // The empty string stands for an unknown kind.
         let mut collection = Collection::guessed(name, "");
         let Some(entry) = entries::first(upgrade.after, &collection.prefix())? else { continue };
         let is_known = match module.check_entry(entry)? {
             Some(check) => check.unknown.is_empty(),
-            // A module without the check may use any collection. Assume whatever makes none count as removed.
+            // A module without the check may use any collection. Avoid a false "removed": assume that a new
+            // module has the collection, and that an old module does not.
             None => is_new_module,
         };
         if is_known {
@@ -40,11 +49,23 @@ pub(crate) fn guess_collections(
             module.description.collections.push(collection);
         }
     }
-    // Only a module's code knows its timers, so assume that it handles all of them.
+    Ok(())
+}
+
+/// No call shows which timers the module handles, so assume that it handles all that are set.
+fn guess_timers(
+    upgrade: &Upgrade<'_>,
+    module: &mut Version<'_>,
+    other: &Version<'_>,
+) -> Result<(), Fault> {
+    let is_new_module = module.hash == upgrade.new;
+    // If the old module got timers while the new one lists none, they would all count as removed.
+    let may_add_timers = is_new_module || other.description.lists_timers;
     for name in entries::names(upgrade.after, Namespace::Timers)? {
+        // A collection of jobs has timers under its own name. These are not a separate kind of timers.
         let namesake = other.description.find(&name, Namespace::Data);
         let belongs_to_jobs = namesake.is_some_and(|collection| collection.kind == "jobs");
-        if !belongs_to_jobs && (other.description.lists_timers || is_new_module) {
+        if may_add_timers && !belongs_to_jobs {
             module.description.collections.push(Collection::guessed(name, "timers"));
         }
     }
@@ -120,13 +141,14 @@ impl<'a> FieldProbe<'a> {
         Ok(found)
     }
 
+    /// Returns true if the module has decoded the entry's value.
     fn accepts(&self, entry: Entry) -> Result<bool, Fault> {
         let check = self.module.check_entry(entry)?;
         Ok(check.is_some_and(|check| check.values > 0))
     }
 }
 
-/// Returns the paths of all fields for which some value has the wrong type.
+/// Returns the paths of all fields that can be probed: those whose type refuses at least some values.
 fn typed_fields(collection: &Collection) -> BTreeSet<DataPath> {
     let mut paths = BTreeSet::new();
     collection.value.walk(&collection.name, &mut |path, part| {
@@ -150,6 +172,7 @@ fn takes_anything(value_type: &Type) -> bool {
 fn with_wrong_type(row: &Value, pointer: &str) -> Value {
     let mut spoiled = row.clone();
     if let Some(field) = spoiled.pointer_mut(pointer) {
+        // A number does not fit a list or an object, and a nested list does not fit a scalar.
         let is_container = field.is_array() || field.is_object();
         *field = if is_container { json!(0.5) } else { json!([[0.5]]) };
     }

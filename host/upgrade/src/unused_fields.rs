@@ -1,4 +1,5 @@
-//! Finds the fields that an upgrade of a row ignores, and whose values it therefore loses.
+//! Finds the fields that an upgrade of a row ignores, and whose values it therefore loses. Such an *upgrade* is
+//! a function of the new module that converts a row of an older version.
 //!
 //! A field that is missing from the upgraded row is not necessarily lost: the upgrade may have computed another field
 //! from it. An experiment tells the two apart, because an upgrade depends only on its row. This file changes the
@@ -15,7 +16,7 @@ use crate::json::{is_empty, is_zero, long_integer, member_pointer, scalars, to_r
 use crate::values::ValueComparison;
 use crate::version::Side;
 
-/// Number of scalars that are changed in a vanished list or object.
+/// Maximum number of scalars (strings, numbers and booleans) that are changed in a vanished list or object.
 const SCALARS_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +48,7 @@ struct Part<'r> {
 }
 
 pub(crate) struct UnusedFields<'a> {
+    /// The new module and its collection.
     new: Side<'a>,
     /// The type that the upgrade reads.
     old_type: &'a Type,
@@ -90,7 +92,8 @@ impl<'a> UnusedFields<'a> {
         Ok(ignored)
     }
 
-    /// Changes the vanished `field` in several ways, and observes the upgrade.
+    /// Changes the vanished `field` in several ways, and upgrades the row each time. The field is used if any change
+    /// gives a different result.
     fn find_use(&self, row: &UpgradedRow<'_>, field: &Part<'_>) -> Result<FieldUse, Fault> {
         let field_scalars = scalars(field.old, &field.pointer);
         let mut field_use = FieldUse::Unknown;
@@ -169,12 +172,12 @@ fn inner_parts<'r>(values: &ValueComparison<'_>, part: &Part<'r>) -> Vec<Part<'r
 
 /// Returns the other variants of each enum in `row_type` that has the variant `scalar`.
 fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
-    let is_own = |variant: &Member| variant.names.iter().any(|name| scalar == name);
+    let is_current = |variant: &Member| variant.names.iter().any(|name| scalar == name);
     let mut others = Vec::new();
     row_type.walk("", &mut |_, part| {
         let Type::Variants(variants) = part else { return };
-        if variants.iter().any(is_own) {
-            let rest = variants.iter().filter(|variant| !is_own(variant));
+        if variants.iter().any(is_current) {
+            let rest = variants.iter().filter(|variant| !is_current(variant));
             others.extend(rest.filter_map(Member::name_as_json));
         }
     });
@@ -184,6 +187,7 @@ fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
 /// Returns values that differ from `scalar`, and that its type probably accepts.
 fn other_values(scalar: &Value) -> Vec<Value> {
     if let Some(digits) = long_integer(scalar) {
+        // Any two small numbers will do. Both differ from an integer that needs more than 64 bits.
         return vec![json!(0), json!(digits.len())];
     }
     match scalar {

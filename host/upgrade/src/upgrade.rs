@@ -1,5 +1,6 @@
-//! The input of the check: two states, from before and after a trial activation. This file asks both modules for their
-//! descriptions, and works out how they relate. `comparison.rs` then compares them.
+//! The input of the check for data that a new module would lose: two states, from before and after a trial activation.
+//! This file asks the old and the new module to describe the types that they store, and works out how the modules
+//! relate. `comparison.rs` then compares them.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
@@ -13,7 +14,7 @@ use crate::remedy::unreadable_hint;
 use crate::undescribed::guess_collections;
 use crate::version::Version;
 
-/// An activation that keeps the data, and has run on a copy of the state.
+/// An activation that keeps the data, unlike a reinstall, and has run on a copy of the state.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "it consists of closures and whole states")]
 pub struct Upgrade<'a> {
@@ -27,7 +28,8 @@ pub struct Upgrade<'a> {
     pub after: &'a dyn StateView,
     /// Returns true for the keys of the state that the activation has written.
     pub is_written: &'a dyn Fn(&[u8]) -> bool,
-    /// If set, only the rows that a scan of this view shows are compared. The types are compared anyway.
+    /// If set, only the rows that a scan of this view shows are compared, such as those that have changed since an
+    /// earlier check. The types are compared anyway.
     pub changed: Option<&'a dyn StateView>,
     /// Is called with the number of rows that were just compared. Once it returns false, only the first rows of each
     /// remaining collection are compared.
@@ -77,8 +79,9 @@ impl Upgrade<'_> {
         let new_manifest = self.new_manifest()?.unwrap_or_else(|| old_manifest.clone());
         let from = old_manifest.state_version;
         let to = new_manifest.state_version;
-        // With the same state version, no migration has run. The activation's writes then come from a module that has
-        // read the data with its own types, so they could hide a loss. Ignore them.
+        // With the same state version, no migration has run. The activation may still have written rows, after reading
+        // them with the new types. Such a row may already lack a field, which would hide the loss. So in this case,
+        // compare the data from before the activation.
         let upgrade = if from != to {
             *self
         } else {
@@ -87,12 +90,14 @@ impl Upgrade<'_> {
 
         let mut old = Version::new(self.modules, active.hash, self.limits)?;
         let mut new = Version::new(self.modules, self.new, self.limits)?;
+        // The state version can also rise without a migration, if the library converts the rows in the background.
         let only_upgrades_rows =
             new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
         let migrates = from != to && !only_upgrades_rows;
-        // The new module migrates up, and the old module migrates down.
+        // A migration up is code of the new module, and a migration down is code of the old one.
         let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
         let mut warnings = Vec::new();
+        // A module that refuses to jump over a state version needs no warning.
         if !migrator.description.refuses_jumps
             && let Some(warning) = jump_warning(old_manifest, &new_manifest)
         {
@@ -108,6 +113,8 @@ impl Upgrade<'_> {
         if !new.is_described {
             guess_collections(&upgrade, &mut new, &old)?;
         }
+
+        // A module that was active before comes back in a rollback.
         let history = stored_modules::activations(self.before)?;
         let times_activated =
             |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
@@ -137,7 +144,8 @@ impl Upgrade<'_> {
 
 /// Warns if the activation jumps over a state version that has a migration of its own.
 ///
-/// Only one migration runs. A module with an older library cannot say whether it also does the work of the others.
+/// For example, an activation from version 1 to 3 runs only the migration from 1, and not the one from 2. That is right
+/// only if the first migration does the work of both. A module with an older library cannot say whether it does.
 fn jump_warning(old: &Manifest, new: &Manifest) -> Option<String> {
     let from = old.state_version;
     let to = new.state_version;

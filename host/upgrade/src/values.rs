@@ -3,6 +3,8 @@
 //!
 //! The functions here walk both values recursively, and track the [`DataPath`] of the part that they compare. They
 //! rely on serde_json's indexing, which yields null for a missing field or item.
+//!
+//! A value is *empty* if it is null, `[]` or `{}`. It is *zero* if it is `false`, `""` or 0, the usual defaults.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +19,9 @@ use crate::json::{is_empty, is_zero, shown};
 pub(crate) struct ValueComparison<'a> {
     /// Paths at which either type has a map. In JSON, a map looks like a struct, but its keys are data.
     maps: BTreeSet<DataPath>,
+    /// All paths of the old type, such as `cards.remark`.
     old_paths: BTreeSet<DataPath>,
-    /// Includes the aliases of fields.
+    /// All paths of the new type, including the aliases of fields.
     new_paths: BTreeSet<DataPath>,
     /// Paths that are optional in the new type.
     optional: BTreeSet<DataPath>,
@@ -86,8 +89,8 @@ impl<'a> ValueComparison<'a> {
 
     /// Returns the parts of `old` that `new` lacks or has changed.
     ///
-    /// `round_trip` is `new` as the old module would rewrite it, or null if that is unknown. A field that comes back
-    /// there has only its default value, so nothing is lost without it.
+    /// `round_trip` is `new` after the old module has decoded and encoded it, or null if that is unknown. If `new`
+    /// lacks a field, and `round_trip` has the old value again, that value is the field's default, and is not lost.
     pub(crate) fn compare(
         &self,
         old: &Value,
@@ -142,13 +145,15 @@ impl<'a> ValueComparison<'a> {
                 found.extend(self.compare(old_value, new_value, round_trip, &field_path));
                 continue;
             }
-            // The field is gone. But a type may leave out a field that has its default.
+            // `new` lacks the field. That is harmless if the value was a default, which a type may leave out.
             let is_in_new_type = self.is_in_new_type(&field_path);
             let is_omitted_zero = is_zero(old_value) && is_in_new_type && !self.has_union;
-            if is_empty(old_value) || old_value == round_trip || is_omitted_zero {
+            let was_default = is_empty(old_value) || old_value == round_trip || is_omitted_zero;
+            if was_default {
                 continue;
             }
-            // An alias moves the value to an added field. Where the type is undescribed, only the value shows this.
+            // It is also harmless if the field was renamed, so that an added field has its value. The new type then
+            // lists the old name as an alias. Or it lists neither name, because this part of it is not described.
             let has_received_value = |(added_name, added_value): &(&String, &Value)| {
                 let may_be_alias =
                     is_in_new_type || !self.is_in_new_type(&self.member_path(path, added_name));
@@ -157,6 +162,7 @@ impl<'a> ValueComparison<'a> {
             };
             match added.iter().position(has_received_value) {
                 Some(index) => {
+                    // An added field can stand for only one old field.
                     added.remove(index);
                 }
                 None => found.push(Cause::RemovedField.at(&field_path)),
@@ -166,7 +172,7 @@ impl<'a> ValueComparison<'a> {
     }
 
     /// Returns the fields that an earlier module has left in `stored`: the old type ignores them, and the new type
-    /// reads them again.
+    /// reads them again. `old` and `new` are what the two modules write after they have read `stored`.
     pub(crate) fn leftovers(
         &self,
         stored: &Value,
@@ -198,7 +204,8 @@ impl<'a> ValueComparison<'a> {
     ///
     /// - if another field has gained its value,
     /// - if `is_excused` accepts its path and value, or
-    /// - if its object has at least as many new fields as removed ones, which may have replaced them.
+    /// - if it was removed, and its object has at least as many new fields as removed ones, which may have replaced
+    ///   them. This does not apply to a field that is set to null.
     pub(crate) fn forgotten(
         &self,
         old: &Value,
@@ -232,6 +239,7 @@ impl<'a> ValueComparison<'a> {
             .collect();
         // Those among them that have received the value of a vanished field.
         let mut receivers = BTreeSet::new();
+        // The findings that count only if too few new fields can have replaced the removed ones.
         let mut removed = Vec::new();
         let mut found = Vec::new();
         for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
@@ -242,8 +250,8 @@ impl<'a> ValueComparison<'a> {
                 continue;
             }
             // The value has vanished from this field.
-            if let Some((receiver, _)) = gained.iter().find(|(_, value)| contains(value, old_value))
-            {
+            let receiving_field = gained.iter().find(|(_, value)| contains(value, old_value));
+            if let Some((receiver, _)) = receiving_field {
                 receivers.insert(*receiver);
                 continue;
             }
@@ -265,7 +273,8 @@ impl<'a> ValueComparison<'a> {
         found
     }
 
-    /// Returns the optional fields of the new type in which `stored` has null.
+    /// Returns the optional fields of the new type in which `stored` has null. The TypeScript library of 0.1.2 stored
+    /// `undefined` as null, so such a value may now be misread.
     pub(crate) fn undefined(&self, stored: &Value, path: &str) -> Vec<Finding> {
         let mut found = Vec::new();
         for item in stored.as_array().into_iter().flatten() {
@@ -299,6 +308,7 @@ fn is_same_number(one: &Number, other: &Number) -> bool {
         (Some(one), Some(other)) => one == other,
         (None, None) => one == other,
         (Some(integer), None) | (None, Some(integer)) => {
+            // An integer fits if it survives the conversion to a float and back.
             let fits_a_float = integer as f64 as i128 == integer;
             fits_a_float && one.as_f64() == other.as_f64()
         }

@@ -33,7 +33,8 @@ pub(crate) struct Version<'a> {
     modules: &'a dyn Modules,
     pub(crate) hash: ModuleHash,
     limits: ModuleLimits,
-    /// False for a module of release 0.1.2 or earlier, and for one that uses neither of the libraries.
+    /// False for a module of release 0.1.2 or earlier, and for one that uses neither the Rust nor the TypeScript
+    /// library. `description` is then empty at first.
     pub(crate) is_described: bool,
     pub(crate) description: Description,
 }
@@ -124,6 +125,7 @@ impl<'a> Version<'a> {
         collection: &Collection,
         values: impl Iterator<Item = &'v [u8]>,
     ) -> Result<Option<Rewritten>, Fault> {
+        // A collection at version 1 has no upgrades, so the ordinary call does the same.
         let tag = if collection.version() > 1 { REWRITE_IN_OWN_VERSION } else { REWRITE_VALUES };
         self.rewrite_with(tag, collection, values)
     }
@@ -162,16 +164,18 @@ impl<'a> Version<'a> {
     /// Returns true if the module lists this index when it is asked to describe its indexes.
     pub(crate) fn has_index(&self, name: &str) -> Result<bool, Fault> {
         let listed = self.ask(Export::Prepare, tag::DESCRIBE, &[])?.unwrap_or_default();
-        // The list has the name of a table and then that of its index. Each name ends with these two bytes.
+        // Each name in the list ends with the bytes 0 and 1. An index follows the name of its table, so it has these
+        // two bytes on both sides.
         let wanted = [b"\0\x01", name.as_bytes(), b"\0\x01"].concat();
         Ok(listed.windows(wanted.len()).any(|window| window == wanted))
     }
 
-    /// Runs the module's check of its data on a state with only this entry. Returns `None` if the module has no such check.
+    /// Runs the module's check of its data on a state with only this key and value. Returns `None` if the module has no
+    /// such check.
     pub(crate) fn check_entry(&self, entry: Entry) -> Result<Option<DataCheck>, Fault> {
         let state = Arc::new(InMemoryState([entry].into()));
-        // The entry's index entries are missing, so first ask for the check that ignores indexes. A module of release
-        // 0.1.1 traps at that request, but its ordinary check ignores indexes too.
+        // This state has no indexes, so first ask for the check that ignores them (`is_unprepared`). A module of
+        // release 0.1.1 traps at that request, but its ordinary check ignores indexes too.
         for is_unprepared in [true, false] {
             let mut check = DataCheck { is_unprepared, ..DataCheck::default() };
             let context = CallContext::new(state.clone(), Access::Reads, self.limits.clone());
@@ -184,7 +188,8 @@ impl<'a> Version<'a> {
         Ok(None)
     }
 
-    /// A request names a collection by its position in the module's description.
+    /// A request names a collection by its position in the module's description. A collection that is not from
+    /// this description gets a position that no module has.
     fn encoded_position(&self, collection: &Collection) -> Vec<u8> {
         let mut collections = self.description.collections.iter();
         let position = match collections.position(|own| std::ptr::eq(own, collection)) {

@@ -29,11 +29,12 @@ export function quorate_alloc(length: u32): usize {
 }
 
 export function quorate_apply(pointer: usize, length: u32): u64 {
-  // Only commands matter to a counter.
+  // Byte 53 of the header is the kind of call, and 1 is a command. A counter ignores the other kinds.
   if (load<u8>(pointer, 53) != 1) return success("");
   const command = payload(pointer, length);
   let value: u64 = 0;
   if (command != '"reset"') {
+    // Take the digits out of {"add":5}. Writing the command again then shows if it had exactly this form.
     const number = command.startsWith('{"add":') ? command.slice(7, -1) : "";
     const added = U64.parseInt(number);
     if (command != '{"add":' + added.toString() + "}") return failure("malformed command");
@@ -56,6 +57,7 @@ function payload(pointer: usize, length: u32): string {
   return String.UTF8.decodeUnsafe(pointer + 62, length - 62).replaceAll(" ", "");
 }
 
+// Reads the value, which is stored as up to 20 decimal digits. A negative length means that it is not set.
 function stored(): u64 {
   const digits = new ArrayBuffer(20);
   const length = storeGet(changetype<usize>(KEY), KEY.byteLength, changetype<usize>(digits), 20);
@@ -67,11 +69,13 @@ function success(response: string): u64 {
   return finish("\0" + response);
 }
 
-// Returns an application error with the code 1, which drops all changes of the call.
+// Returns an application error, which drops all changes of the call: the byte 1, the error code 1 as a
+// little-endian u32, and then the message.
 function failure(text: string): u64 {
   return finish("\x01\x01\0\0\0" + text);
 }
 
+// Keeps the outcome in memory. Returns its pointer in the upper 32 bits, and its length in the lower ones.
 function finish(bytes: string): u64 {
   outcome = String.UTF8.encode(bytes);
   return (<u64>changetype<usize>(outcome) << 32) | outcome.byteLength;

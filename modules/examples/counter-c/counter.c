@@ -24,7 +24,7 @@ static void skip_space(json *in) {
     while (in->at < in->end && is_space(*in->at)) in->at++;
 }
 
-/* Reads `word`. Returns 0 if there is another word. */
+/* Reads `word`. Returns 0 if the input continues with something else. */
 static int take(json *in, const char *word) {
     skip_space(in);
     const uint8_t *at = in->at;
@@ -43,6 +43,7 @@ static int take_number(json *in, uint64_t *number) {
         if (*number > (UINT64_MAX - digit) / 10) return 0;
         *number = *number * 10 + digit;
     }
+    /* JSON allows a leading 0 only if it is the only digit. */
     return in->at == begin + 1 || (in->at > begin && *begin != '0');
 }
 
@@ -55,7 +56,7 @@ static json payload(const quorate_input *input, uint32_t length) {
     return (json){input->rest, (const uint8_t *)input + length};
 }
 
-/* Reads the stored value. */
+/* Reads the stored value, which has up to 20 decimal digits. Returns 0 if it is not set. */
 static uint64_t value(void) {
     uint8_t digits[20];
     int64_t length = quorate_get(KEY, sizeof KEY, digits, sizeof digits);
@@ -67,6 +68,7 @@ static uint64_t value(void) {
 /* Returns the outcome with a number. Also stores the number, if `stores` is set. */
 static quorate_outcome respond(uint64_t number, int stores) {
     uint8_t digits[20];
+    /* Write the digits from right to left. */
     uint32_t begin = sizeof digits;
     do digits[--begin] = (uint8_t)('0' + number % 10);
     while (number /= 10);

@@ -1,9 +1,14 @@
-//! The bytes and the JSON of the payloads.
+//! The bytes and the JSON of the key-value store's payloads. `built-in/kv/src/wire.rs` describes the bytes.
+//!
+//! zio-raft is a Raft library for Scala. The clients of its key-value example must work with this module.
+//!
+//! In the byte strings, a text has its length in four bytes before it. So `\0\0\0\x01k` is the text `k`, and
+//! `\0\0\0\x011` is the text `1`. An optional text is `\0`, or `\xff` and the text.
 
 use std::fmt::Debug;
 
 use quorate_guest::{Codec, Error};
-use quorate_module_kv::{Answer, Bytes, Command, Entry, Kv, Notification, Query, Response};
+use quorate_module_kv::{Answer, Bytes, Command, Entry, Kv, Notification, Query, Response, code};
 use quorate_sim::{Failure, PayloadKind, Sim};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,6 +35,7 @@ fn golden(name: &str) -> Vec<u8> {
     unhex(file["kv"][name].as_str().unwrap())
 }
 
+/// Decodes hexadecimal digits, and skips the spaces between them.
 fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text
         .chars()
@@ -41,7 +47,7 @@ fn unhex(text: &str) -> Vec<u8> {
 
 /// Checks the bytes and the JSON of `value`, in both directions.
 #[track_caller]
-fn is<T>(start: Start, kind: PayloadKind, value: T, bytes: &[u8], json: &str)
+fn assert_forms<T>(start: Start, kind: PayloadKind, value: T, bytes: &[u8], json: &str)
 where
     Bytes: Codec<T>,
     T: Debug + PartialEq + Serialize + DeserializeOwned,
@@ -56,28 +62,28 @@ where
 fn zio_rafts_payloads_are_ours_byte_for_byte(start: Start) {
     let key = || "test-key".to_owned();
     let value = || "test-value".to_owned();
-    is(
+    assert_forms(
         start,
         PayloadKind::Command,
         Command::Set { key: key(), value: value() },
         &golden("Set"),
         r#"{"set":{"key":"test-key","value":"test-value"}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Command,
         Command::Watch { key: key() },
         &golden("Watch"),
         r#"{"watch":{"key":"test-key"}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Query,
         Query::Get { key: key() },
         &golden("Get"),
         r#"{"get":{"key":"test-key"}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Request,
         Notification::Value { key: key(), value: value() },
@@ -85,9 +91,9 @@ fn zio_rafts_payloads_are_ours_byte_for_byte(start: Start) {
         r#"{"value":{"key":"test-key","value":"test-value"}}"#,
     );
     // The results of set and watch are empty. That of get is `00`, or `ff` and the text.
-    is(start, PayloadKind::Response, Response::Done, b"", r#""done""#);
-    is(start, PayloadKind::Answer, Answer::Value(None), b"\0", r#"{"value":null}"#);
-    is(
+    assert_forms(start, PayloadKind::Response, Response::Done, b"", r#""done""#);
+    assert_forms(start, PayloadKind::Answer, Answer::Value(None), b"\0", r#"{"value":null}"#);
+    assert_forms(
         start,
         PayloadKind::Answer,
         Answer::Value(Some("1".into())),
@@ -108,21 +114,21 @@ fn a_zio_raft_client_sets_watches_and_gets(start: Start) {
 
 fn other_payloads_have_the_same_style(start: Start) {
     let key = || "k".to_owned();
-    is(
+    assert_forms(
         start,
         PayloadKind::Command,
         Command::Get { key: key() },
         b"G\0\0\0\x01k",
         r#"{"get":{"key":"k"}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Command,
         Command::Delete { key: key() },
         b"X\0\0\0\x01k",
         r#"{"delete":{"key":"k"}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Command,
         Command::Unwatch { key: key() },
@@ -143,38 +149,44 @@ fn other_payloads_have_the_same_style(start: Start) {
     ] {
         let value = "2".to_owned();
         let command = Command::CompareAndSet { key: key(), expected, value };
-        is(start, PayloadKind::Command, command, bytes, json);
+        assert_forms(start, PayloadKind::Command, command, bytes, json);
     }
-    is(start, PayloadKind::Response, Response::Deleted(true), b"X\xff", r#"{"deleted":true}"#);
-    is(
+    assert_forms(
+        start,
+        PayloadKind::Response,
+        Response::Deleted(true),
+        b"X\xff",
+        r#"{"deleted":true}"#,
+    );
+    assert_forms(
         start,
         PayloadKind::Response,
         Response::CompareAndSet { swapped: false, previous: None },
         b"C\0\0",
         r#"{"compare-and-set":{"swapped":false,"previous":null}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Response,
         Response::Value(Some("1".into())),
         b"\xff\0\0\0\x011",
         r#"{"value":"1"}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Query,
         Query::Range { start: "a".into(), end: Some("b".into()), limit: 258 },
         b"R\0\0\0\x01a\xff\0\0\0\x01b\0\0\x01\x02",
         r#"{"range":{"start":"a","end":"b","limit":258}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Answer,
         Answer::Range { entries: vec![Entry { key: key(), value: "1".into() }], more: true },
         b"R\0\0\0\x01\0\0\0\x01k\0\0\0\x011\xff",
         r#"{"range":{"entries":[{"key":"k","value":"1"}],"more":true}}"#,
     );
-    is(
+    assert_forms(
         start,
         PayloadKind::Request,
         Notification::Deleted { key: key() },
@@ -185,6 +197,7 @@ fn other_payloads_have_the_same_style(start: Start) {
 
 fn bounds_of_a_range_are_optional(start: Start) {
     let mut sim = start();
+    // The start is empty, there is no end, and the limit is 100.
     assert_eq!(
         sim.payload_from_json(PayloadKind::Query, r#"{"range":{}}"#).unwrap(),
         b"R\0\0\0\0\0\0\0\0\x64"
@@ -205,6 +218,7 @@ fn malformed_payloads_are_application_errors(start: Start) {
         golden("Get"),
         b"C\0\0\0\x01k\xff\0\0\0\x011\0\0\0\x012".to_vec(),
         b"R\0\0\0\x01a\xff\0\0\0\x01b\0\0\x01\x02".to_vec(),
+        // A key whose length is too large, and a key that is not UTF-8.
         b"S\xff\xff\xff\xffk".to_vec(),
         b"S\0\0\0\x01\xff\0\0\0\0".to_vec(),
     ];
@@ -222,7 +236,7 @@ fn malformed_payloads_are_application_errors(start: Start) {
             match result {
                 Ok(_) => {}
                 Err(Failure::Error(error)) => {
-                    assert!(error.code() == Error::MALFORMED_PAYLOAD || error.code() == 1);
+                    assert!(matches!(error.code(), Error::MALFORMED_PAYLOAD | code::KEY_TOO_LONG));
                     refused += 1;
                 }
                 Err(other) => panic!("{payload:02x?}: {other}"),

@@ -1,4 +1,10 @@
 //! Assignment of jobs to workers.
+//!
+//! `support.rs` has the `Rig`. Its jobs have ids from 1, need the capability `resize=v1`, and have three attempts.
+//! Their *lease* is 60 seconds: a worker that reports nothing for this long *loses* the job.
+//!
+//! `rig.worker(2)` adds a worker with two slots, each for one job. `rig.pass(60)` advances the time by 60 seconds.
+//! `rig.requests` returns `(job, attempt)` for each assignment, and `rig.state` is `(state, attempt, worker)`.
 
 use quorate_guest::{Job, JobState};
 use quorate_module_work_queue::{Command, WorkQueue};
@@ -96,13 +102,14 @@ fn jobs_of_an_ended_session_go_to_another_worker_or_wait(start: Start) {
         assert_eq!(rig.state(first), (JobState::Running, 2, Some(b)));
         assert_eq!(rig.state(second), (JobState::Waiting, 1, None));
         // If the client closes its session, the attempt does not count.
-        let counted = u32::from(end != End::ClosedByClient);
-        assert_eq!(rig.job(second).attempts_left, 3 - counted);
+        let attempts_left = if end == End::ClosedByClient { 3 } else { 2 };
+        assert_eq!(rig.job(second).attempts_left, attempts_left);
     }
 }
 
 fn jobs_of_a_session_closed_as_too_slow_go_to_another_worker(start: Start) {
     let mut rig = Rig::new(start);
+    // The cluster closes a session that has more unacknowledged requests than this.
     rig.sim.set_limits(|limits| limits.outbox_requests_max = 2);
     let a = rig.worker(3);
     let first = rig.submit("1");
@@ -150,12 +157,16 @@ fn worker_that_loses_three_jobs_in_a_row_gets_no_more(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
     let first = rig.submit("");
-    (0..2).for_each(|_| rig.pass(60));
+    for _ in 0..2 {
+        rig.pass(60);
+    }
     assert_eq!(rig.state(first), (JobState::Running, 3, Some(a)));
-    // A report shows that the worker is well.
+    // A report shows that the worker is alive.
     rig.done(a, first);
     let second = rig.submit("");
-    (0..3).for_each(|_| rig.pass(60));
+    for _ in 0..3 {
+        rig.pass(60);
+    }
     assert_eq!(rig.state(second).0, JobState::Failed);
     let third = rig.submit("");
     assert_eq!(rig.totals().waiting, 1);
@@ -163,7 +174,7 @@ fn worker_that_loses_three_jobs_in_a_row_gets_no_more(start: Start) {
     assert_eq!(rig.state(third), (JobState::Running, 1, Some(b)));
 }
 
-/// All leases of the worker end at once.
+/// A short outage makes a worker lose all its jobs at once. So the limit is three lost jobs for each slot.
 fn interruption_does_not_lock_out_a_worker(start: Start) {
     let mut rig = Rig::new(start);
     let worker = rig.worker(4);
@@ -174,7 +185,7 @@ fn interruption_does_not_lock_out_a_worker(start: Start) {
     }
 }
 
-/// A cluster may end a session without calling the module.
+/// With `End::Lost`, the cluster ends a session without calling the module. Only the leases can free its jobs.
 fn lost_session_delays_its_jobs_by_one_lease(start: Start) {
     let mut rig = Rig::new(start);
     let gone = rig.worker(2);
@@ -196,6 +207,7 @@ fn failed_job_is_tried_again_after_a_pause(start: Start) {
     assert_eq!(rig.job(job).error.as_deref(), Some("no luck"));
     rig.pass(1);
     assert_eq!(rig.state(job), (JobState::Running, 2, Some(a)));
+    // The second pause lasts two seconds.
     rig.failed(a, job);
     rig.pass(1);
     assert_eq!(rig.state(job).0, JobState::Pausing);
@@ -207,6 +219,7 @@ fn number_of_attempts_is_limited(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
     let job = rig.submit("");
+    // The first attempt fails, the lease of the second expires, and the third ends with the session.
     rig.failed(a, job);
     rig.pass(1);
     rig.pass(60);

@@ -1,4 +1,4 @@
-//! Compares the documentation with the module.
+//! Checks that the JSON examples in the manual of the work queue are valid payloads of the module.
 
 use quorate_guest::Job;
 use quorate_module_work_queue::{Command, Query, Response};
@@ -10,6 +10,7 @@ fn documented_payloads_are_valid() {
     let mut queries = 0;
     let mut requests = 0;
     for line in text.lines() {
+        // Every second piece is between backticks. A row of a table begins with a command or query.
         let mut quoted = line.split('`').skip(1).step_by(2);
         let Some(first) = quoted.next() else {
             continue;
@@ -28,5 +29,6 @@ fn documented_payloads_are_valid() {
             panic!("neither command nor query: {line}");
         }
     }
+    // The page shows every command and query, and one request to a worker.
     assert_eq!((commands, queries, requests), (5, 4, 1));
 }

@@ -1,4 +1,5 @@
-//! Compares the queue with a simple model, in random histories.
+//! Compares the queue with a simple model, in random *histories*: lists of steps, such as submitting
+//! a job or letting time pass. A `World` (`steps.rs`) runs each step on both the queue and the model.
 //!
 //! The model keeps jobs and workers in simple lists. After every step, responses, requests and
 //! totals of the queue must be those of the model.
@@ -27,6 +28,7 @@ fn queue_in_webassembly_behaves_like_the_model() {
     });
 }
 
+/// Runs `cases` random histories, each in a new simulation.
 fn compare(cases: u32, start: fn() -> Sim<WorkQueue>) {
     let mut config = Config::with_cases(cases);
     // Do not store failing histories in files. Write a normal test for them instead.
@@ -51,6 +53,7 @@ fn compare(cases: u32, start: fn() -> Sim<WorkQueue>) {
 #[ignore = "soak"]
 fn random_histories_cover_all_outcomes() {
     let mut runner = TestRunner::deterministic();
+    // These histories all have the greatest length that `compare` uses.
     let histories = vec(step(), 119..120);
     let mut coverage = Coverage::default();
     for _ in 0..60 {

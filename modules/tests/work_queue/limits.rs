@@ -1,4 +1,7 @@
 //! Limits of the queue.
+//!
+//! `support.rs` has the `Rig`. `rig.worker(2)` adds a worker with two slots, which can have two jobs at once.
+//! `rig.error` sends a command that must fail, and returns its error code.
 
 use std::time::Duration;
 
@@ -21,13 +24,14 @@ quorate_sim::native_and_wasm!(
     ]
 );
 
-/// Payload with 128 000 bytes in JSON.
+/// Returns a payload just below the limit of 128 KiB for a job. In JSON, a zero byte takes six bytes.
 fn large_payload() -> String {
     "\0".repeat(128_000 / 6)
 }
 
 fn capability_needs_a_value(start: Start) {
     let mut rig = Rig::new(start);
+    // A capability has at most 256 bytes, including `resize=`.
     for capability in ["", "resize", &format!("resize={}", "v".repeat(250))] {
         let refused = submission(capability, "");
         assert_eq!(rig.error(rig.client, &refused), Error::INVALID_CAPABILITY, "{capability}");
@@ -43,6 +47,7 @@ fn size_of_jobs_and_results_in_json_is_limited(start: Start) {
     let refused = submission("resize=v1", &"\0".repeat((128 << 10) / 6));
     assert_eq!(rig.error(rig.client, &refused), Error::VALUE_TOO_LARGE);
     assert_eq!(rig.totals().submitted, 1);
+    // JSON adds two quotes.
     let refused = done(job, &"x".repeat(RESULT_BYTES_MAX - 1));
     assert_eq!(rig.error(a, &refused), code::RESULT_TOO_LARGE);
     rig.call(a, &done(job, &"x".repeat(RESULT_BYTES_MAX - 2)));
@@ -54,6 +59,7 @@ fn error_is_cut(start: Start) {
     let job = rig.submit("");
     let error = "€".repeat(600);
     rig.call(a, &quorate_module_work_queue::Command::Failed { job, error });
+    // The queue keeps 1,024 bytes. Each `€` has three, so 341 of them fit.
     assert_eq!(rig.job(job).error.unwrap(), "€".repeat(341));
 }
 
@@ -74,7 +80,7 @@ fn largest_jobs_of_a_worker_are_all_reassigned(start: Start) {
     for _ in 0..32 {
         rig.submit(&large_payload());
     }
-    // Timers move all jobs but the first.
+    // When a worker's session ends, only its first job moves at once. Timers move the others a moment later.
     let moment = Duration::from_millis(1);
     let b = rig.worker(32);
     rig.sim.expire(a);
@@ -94,6 +100,7 @@ fn jobs_are_listed_in_pieces(start: Start) {
     for _ in 0..3 {
         rig.submit(&"x".repeat(120_000));
     }
+    // A list ends after 256 KiB.
     assert_eq!(rig.list(Query::Jobs { after: 0 }), [1, 2]);
     assert_eq!(rig.list(Query::Jobs { after: 2 }), [3]);
     assert!(rig.list(Query::Jobs { after: 3 }).is_empty());

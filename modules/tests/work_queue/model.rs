@@ -1,4 +1,7 @@
-//! Simple model of the queue.
+//! A simple model of the work queue. `steps.rs` runs random steps on it and on the real module, and compares them.
+//!
+//! Times are in microseconds. `at` is the index of a job in [`Model::jobs`]. A capability is an index into
+//! `CAPABILITIES` of `steps.rs`.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,7 @@ const FAILED: State = State::Open(JobState::Failed);
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) capability: usize,
+    /// Time after which a worker that does not report loses the job.
     pub(crate) lease: u64,
     pub(crate) state: State,
     pub(crate) worker: Option<SessionId>,
@@ -34,8 +38,9 @@ pub(crate) struct Job {
 #[derive(Debug, Clone)]
 pub(crate) struct Worker {
     pub(crate) capabilities: Vec<usize>,
+    /// Number of jobs that the worker can have at once.
     pub(crate) slots: usize,
-    /// Jobs that the worker lost since its last report.
+    /// Number of its leases that have expired since its last report.
     pub(crate) lost: usize,
     /// Time at which it last got or left a job.
     since: u64,
@@ -84,7 +89,10 @@ impl Model {
     pub(crate) fn remove_worker(&mut self, session: SessionId, end: End) {
         self.workers.remove(&session);
         for at in self.held_by(session) {
-            self.jobs[at].attempts_left += u32::from(end == End::ClosedByClient);
+            // If the client has closed its session, the attempt does not count.
+            if end == End::ClosedByClient {
+                self.jobs[at].attempts_left += 1;
+            }
             self.end_attempt(at, None);
         }
         self.assign_waiting_jobs();
@@ -102,6 +110,7 @@ impl Model {
 
     pub(crate) fn failed(&mut self, at: usize) {
         self.release(at, true);
+        // The pause is 1 s, 2 s, 4 s and so on, up to a minute.
         let seconds = 2_u64.pow(self.jobs[at].attempt - 1).min(60);
         self.end_attempt(at, Some(self.now + seconds * SECOND));
         self.assign_waiting_jobs();
@@ -120,29 +129,32 @@ impl Model {
 
     /// Advances time. Each timer is an operation of its own, which takes one microsecond.
     pub(crate) fn advance(&mut self, until: u64) {
-        while let Some((due, at)) = self
-            .jobs
-            .iter()
-            .enumerate()
-            .filter_map(|(at, job)| Some((job.due?, at)))
-            .min()
-            .filter(|(due, _)| *due <= until)
-        {
+        while let Some((due, at)) = self.first_timer().filter(|(due, _)| *due <= until) {
             self.now = due.max(self.now + 1);
             if self.jobs[at].state == RUNNING {
-                self.leases_expired += 1;
-                let last = self.jobs[at].worker;
-                self.release(at, false);
-                self.end_attempt(at, None);
-                // Its worker gets the job again only if no other one is free.
-                self.assign_if_possible(at, last);
+                self.expire_lease(at);
             } else {
+                // The pause after a failure has ended.
                 self.jobs[at].due = None;
                 self.jobs[at].state = WAITING;
             }
             self.assign_waiting_jobs();
         }
         self.now = self.now.max(until);
+    }
+
+    /// Returns the time at which the next lease or pause ends, and the index of its job.
+    fn first_timer(&self) -> Option<(u64, usize)> {
+        self.jobs.iter().enumerate().filter_map(|(at, job)| Some((job.due?, at))).min()
+    }
+
+    fn expire_lease(&mut self, at: usize) {
+        self.leases_expired += 1;
+        let last_worker = self.jobs[at].worker;
+        self.release(at, false);
+        self.end_attempt(at, None);
+        // Try the other workers first. If none is free, `assign_waiting_jobs` may choose the last worker again.
+        self.assign_if_possible(at, last_worker);
     }
 
     pub(crate) fn count(&self, state: State) -> u64 {
@@ -154,7 +166,7 @@ impl Model {
         (0..self.jobs.len()).filter(|at| self.jobs[*at].worker == Some(session)).collect()
     }
 
-    /// Takes a job away from its worker, if it has one.
+    /// Takes a job away from its worker, if it has one. `has_reported` is false if the lease has expired.
     fn release(&mut self, at: usize, has_reported: bool) {
         let job = &mut self.jobs[at];
         job.due = None;
@@ -165,7 +177,8 @@ impl Model {
         }
     }
 
-    /// Lets a job wait for the next attempt, at the end of a pause or at once.
+    /// Uses up an attempt. The job fails if that was the last one. Otherwise it waits for a worker, at once or after
+    /// `pause_end`.
     fn end_attempt(&mut self, at: usize, pause_end: Option<u64>) {
         let job = &mut self.jobs[at];
         job.worker = None;
@@ -182,6 +195,8 @@ impl Model {
         (0..self.jobs.len()).for_each(|at| self.assign_if_possible(at, None));
     }
 
+    /// Gives a waiting job to the worker with the fewest jobs, and among equals to the one that has waited longest.
+    /// A worker that has lost three jobs for each slot gets no more.
     fn assign_if_possible(&mut self, at: usize, except: Option<SessionId>) {
         if self.jobs[at].state != WAITING {
             return;

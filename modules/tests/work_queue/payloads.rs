@@ -1,4 +1,4 @@
-//! JSON of the payloads.
+//! The JSON of the work queue's payloads. Clients rely on it, so it never changes.
 
 use quorate_guest::{Error, Job, JobTotals, SessionId};
 use quorate_module_work_queue::{
@@ -11,6 +11,7 @@ use super::support::{Start, WASM};
 
 quorate_sim::native_and_wasm!(WorkQueue, WASM, [malformed_commands_are_errors]);
 
+/// Checks that `value` has this JSON, in both directions.
 #[track_caller]
 fn is<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T, json: &str) {
     assert_eq!(serde_json::to_string(value).unwrap(), json);

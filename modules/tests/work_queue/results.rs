@@ -1,4 +1,8 @@
 //! Reports of workers, and how long the queue keeps results and failed jobs.
+//!
+//! `support.rs` has the `Rig`. Its jobs have ids from 1, three attempts and a lease of 60 seconds.
+//! `rig.worker(2)` adds a worker with two slots, and `rig.pass(60)` advances the time by 60 seconds.
+//! `rig.requests` returns `(job, attempt)` for each assignment, and `rig.state` is `(state, attempt, worker)`.
 
 use quorate_guest::{Error, JobState};
 use quorate_module_work_queue::{
@@ -112,6 +116,7 @@ fn oldest_results_are_deleted_beyond_a_number(start: Start) {
 fn oldest_failed_jobs_are_deleted_beyond_a_number(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
+    // The queue keeps 10,000 failed jobs, so the first three are deleted.
     for job in 1..=10_003 {
         let submit = Command::Submit {
             capability: "resize=v1".to_owned(),

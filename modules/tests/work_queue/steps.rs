@@ -1,4 +1,7 @@
-//! Runs the steps of a history in the queue and in the model.
+//! Runs the steps of a *history*, a random list of steps, on the real work queue and on its model (`model.rs`).
+//!
+//! `at` is the index of a job in the model. The id of that job is `at + 1`. A *report* is a worker's command about
+//! a job. A worker *loses* a job if it sends no report during the job's *lease*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,21 +20,26 @@ const CAPABILITIES: [(&str, &str); 3] = [("resize", "v1"), ("resize", "v2"), ("c
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     Submit {
+        /// An index into [`CAPABILITIES`].
         capability: usize,
         attempts: u32,
+        /// In seconds.
         lease: u32,
     },
     AddWorker {
         capabilities: BTreeSet<usize>,
         slots: usize,
     },
+    /// Ends a session in this way.
     End(Index, End),
-    /// A report of a session about one of its jobs.
+    /// A report of a session (the first index) about one of its jobs (the second).
     Report(Index, Index, ReportKind),
-    /// A report of a session about any job.
+    /// A report of a session about any job. The queue must refuse it if the session does not have the job.
     ReportAny(Index, Index, ReportKind),
     Cancel(Index),
+    /// A session acknowledges all requests with which the queue has sent it jobs.
     Acknowledge(Index),
+    /// Advances the time by this many milliseconds.
     Pass(u32),
 }
 
@@ -77,10 +85,13 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
 pub(crate) struct World {
     sim: Sim<WorkQueue>,
     model: Model,
+    /// The session that submits and cancels jobs.
     client: SessionId,
+    /// The open sessions of workers.
     sessions: Vec<SessionId>,
     /// Number of acknowledged requests of each session.
     acknowledged: BTreeMap<SessionId, usize>,
+    /// Number of reports that the queue has refused.
     refused: u64,
 }
 
@@ -98,17 +109,17 @@ impl World {
             }
             Step::AddWorker { capabilities, slots } => self.add_worker(capabilities, *slots),
             Step::End(session, end) => {
-                if let Some(session) = self.remove(session) {
+                if let Some(session) = self.take_session(session) {
                     self.sim.end(session, *end);
                     self.synchronize_clock();
-                    // The module is not called for a lost session.
+                    // With `End::Lost`, the cluster does not call the module, which therefore keeps the worker.
                     if *end != End::Lost {
                         self.model.remove_worker(session, *end);
                     }
                 }
             }
             Step::Report(session, job, kind) => {
-                if let Some(session) = self.any(session) {
+                if let Some(session) = self.pick_session(session) {
                     let held = self.model.held_by(session);
                     if !held.is_empty() {
                         self.report(session, *job.get(&held), *kind);
@@ -116,7 +127,8 @@ impl World {
                 }
             }
             Step::ReportAny(session, job, kind) => {
-                if let (Some(session), Some(at)) = (self.any(session), self.any_job(job)) {
+                if let (Some(session), Some(at)) = (self.pick_session(session), self.pick_job(job))
+                {
                     self.report(session, at, *kind);
                 }
             }
@@ -139,20 +151,22 @@ impl World {
         self.compare();
         assert_eq!(self.model.count(State::Open(JobState::Running)), 0);
         assert_eq!(self.model.count(State::Open(JobState::Pausing)), 0);
-        // A session has only one value of a capability.
+        // These are indexes into `CAPABILITIES`. A session has only one value of `resize`, so it takes two workers.
         for capabilities in [[0, 2], [1, 2]] {
             self.add_worker(&capabilities.into(), 3);
         }
-        while let Some((worker, at)) = self.running() {
+        while let Some((worker, at)) = self.first_running_job() {
             self.report(worker, at, ReportKind::Done);
             self.compare();
         }
         assert_eq!(self.model.count(State::Open(JobState::Waiting)), 0);
     }
 
+    /// Counts the outcomes that this history has reached, to show that the random steps reach all of them.
     pub(crate) fn coverage(&self) -> Coverage {
         let model = &self.model;
         let again = model.assigned.iter().filter(|(_, _, attempt)| *attempt > 1);
+        // These workers have lost so many jobs that they get no more.
         let silent = model.workers.values().filter(|worker| worker.lost >= 3 * worker.slots);
         Coverage(BTreeMap::from([
             ("done", model.count(State::Done)),
@@ -201,7 +215,7 @@ impl World {
 
     fn report(&mut self, session: SessionId, at: usize, kind: ReportKind) {
         let job = at as u64 + 1;
-        let text = result(job, session);
+        let text = report_text(job, session);
         let command = match kind {
             ReportKind::Done => Command::Done { job, result: text },
             ReportKind::Failed => Command::Failed { job, error: text },
@@ -223,7 +237,7 @@ impl World {
     }
 
     fn cancel(&mut self, job: &Index) {
-        let Some(at) = self.any_job(job) else {
+        let Some(at) = self.pick_job(job) else {
             return;
         };
         let response = self.sim.call(self.client, &Command::Cancel { job: at as u64 + 1 }).unwrap();
@@ -232,7 +246,7 @@ impl World {
     }
 
     fn acknowledge(&mut self, session: &Index) {
-        let Some(session) = self.any(session) else {
+        let Some(session) = self.pick_session(session) else {
             return;
         };
         let sent = self.assigned_to(session).len();
@@ -250,7 +264,8 @@ impl World {
         self.model.advance(until);
     }
 
-    fn running(&self) -> Option<(SessionId, usize)> {
+    /// Returns the worker and the index of a running job.
+    fn first_running_job(&self) -> Option<(SessionId, usize)> {
         let mut jobs = self.model.jobs.iter().enumerate();
         jobs.find_map(|(at, job)| Some((job.worker?, at)))
     }
@@ -260,26 +275,30 @@ impl World {
         self.model.now = self.sim.time().as_micros();
     }
 
-    fn any(&self, session: &Index) -> Option<SessionId> {
+    /// Selects one of the open sessions, if there is any.
+    fn pick_session(&self, session: &Index) -> Option<SessionId> {
         (!self.sessions.is_empty()).then(|| *session.get(&self.sessions))
     }
 
-    fn any_job(&self, job: &Index) -> Option<usize> {
+    fn pick_job(&self, job: &Index) -> Option<usize> {
         (!self.model.jobs.is_empty()).then(|| job.index(self.model.jobs.len()))
     }
 
-    fn remove(&mut self, session: &Index) -> Option<SessionId> {
-        let session = self.any(session)?;
+    /// Selects one of the open sessions, and removes it from the list.
+    fn take_session(&mut self, session: &Index) -> Option<SessionId> {
+        let session = self.pick_session(session)?;
         self.sessions.retain(|other| *other != session);
         Some(session)
     }
 
+    /// Returns the job and attempt of each assignment to a session, in order.
     fn assigned_to(&self, session: SessionId) -> Vec<(u64, u32)> {
         let assigned = self.model.assigned.iter();
         let of_session = assigned.filter(|(to, _, _)| *to == session);
         of_session.map(|(_, job, attempt)| (*job, *attempt)).collect()
     }
 
+    /// Compares the queue with the model: each job, the unacknowledged requests of each session, and the totals.
     fn compare(&mut self) {
         assert_eq!(self.sim.failed_hooks(), []);
         assert_eq!(self.sim.time().as_micros(), self.model.now);
@@ -289,8 +308,8 @@ impl World {
         for session in &self.sessions {
             let acknowledged = self.acknowledged.get(session).copied().unwrap_or(0);
             let requests = self.sim.requests(*session).into_iter();
-            let waiting: Vec<_> = requests.map(|job| (job.id, job.attempt)).collect();
-            assert_eq!(waiting, self.assigned_to(*session)[acknowledged..]);
+            let unacknowledged: Vec<_> = requests.map(|job| (job.id, job.attempt)).collect();
+            assert_eq!(unacknowledged, self.assigned_to(*session)[acknowledged..]);
         }
         self.compare_totals();
     }
@@ -308,7 +327,7 @@ impl World {
             }
             (JobStatus::Done(done), State::Done) => {
                 let last = self.model.assigned.iter().rfind(|(_, assigned, _)| *assigned == job);
-                last.is_some_and(|(session, _, _)| done.result == result(job, *session))
+                last.is_some_and(|(session, _, _)| done.result == report_text(job, *session))
             }
             (JobStatus::Unknown, State::Cancelled) => true,
             _ => false,
@@ -328,7 +347,8 @@ impl World {
         assert_eq!(totals.running, count(JobState::Running));
         assert_eq!(totals.failed, count(JobState::Failed));
         assert_eq!(totals.finished, model.count(State::Done));
-        // Nothing else is stored. The numbers are those of `guest-sdk/src/store/job_records.rs`.
+        // No record may be left behind. A key has the name of the collection, and then the kind of its record:
+        // 0 for a job, 1 for a waiting job, 2 for a failed job, 3 for a worker (`guest-sdk/src/store/job_records.rs`).
         let state = self.sim.state();
         let stored = |kind: u8| {
             let prefix = [b"jobs\0".as_slice(), &[kind]].concat();
@@ -340,7 +360,7 @@ impl World {
     }
 }
 
-fn result(job: u64, session: SessionId) -> String {
+fn report_text(job: u64, session: SessionId) -> String {
     format!("job {job} by {session}")
 }
 
@@ -355,6 +375,7 @@ impl Coverage {
         }
     }
 
+    /// Returns true if each of the nine outcomes of [`World::coverage`] has occurred often enough.
     pub(crate) fn is_complete(&self) -> bool {
         self.0.len() == 9 && self.0.values().all(|times| *times > 10)
     }

@@ -15,6 +15,7 @@ pub(crate) const WASM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/
 /// Capability that most tests use.
 pub(crate) const RESIZE: (&str, &str) = ("resize", "v1");
 
+/// A work queue in the simulator, with shortcuts that panic if a call fails.
 pub(crate) struct Rig {
     pub(crate) sim: Sim<WorkQueue>,
     /// Session without capabilities, which submits jobs.
@@ -28,6 +29,7 @@ impl Rig {
         Self { sim, client }
     }
 
+    /// Opens the session of a worker that can have `slots` jobs at once.
     #[track_caller]
     pub(crate) fn worker(&mut self, slots: u32) -> SessionId {
         self.sim.session(&[RESIZE, ("work-slots", &slots.to_string())])
@@ -69,12 +71,14 @@ impl Rig {
         failure.code().expect("the module returned an error")
     }
 
+    /// Advances the time, and checks that no timer or other hook of the module has failed.
     pub(crate) fn pass(&mut self, seconds: u64) {
         self.sim.advance(Duration::from_secs(seconds));
         assert_eq!(self.sim.failed_hooks(), []);
     }
 
-    /// Returns job and attempt of all unacknowledged requests of a session.
+    /// Returns the id and the attempt of each job that the queue has sent to a session, and that the
+    /// session has not acknowledged.
     pub(crate) fn requests(&self, session: SessionId) -> Vec<(u64, u32)> {
         self.sim.requests(session).into_iter().map(|job| (job.id, job.attempt)).collect()
     }
@@ -103,6 +107,7 @@ impl Rig {
         (job.state, job.attempt, job.worker)
     }
 
+    /// Returns the ids in the answer to a query that lists jobs.
     #[track_caller]
     pub(crate) fn list(&mut self, query: Query) -> Vec<u64> {
         match self.sim.query(query).unwrap() {

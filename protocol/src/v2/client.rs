@@ -1,12 +1,18 @@
 //! Messages from clients of version 2.
+//!
+//! A [`RequestId`] numbers two things in a session, each on its own: the client's commands, and the *requests* that the
+//! module sends to the client.
 
 use super::read_request;
 use crate::{
     Capabilities, CreationKey, DecodeError, EncodeError, Nonce, RequestId, SessionId,
     SessionSecret, Version,
     frame::read_header,
-    wire::{FrameWriter, byte_enum},
+    wire::{FrameReader, FrameWriter, byte_enum},
 };
+
+/// The nil UUID, which stands for no session in a frame.
+const NO_SESSION: [u8; 16] = [0; 16];
 
 /// Message from a client.
 ///
@@ -43,9 +49,8 @@ pub enum ClientMessage {
         nonce: Nonce,
         /// Newest request that the client has received from the cluster, if there was one.
         ///
-        /// If the cluster never sent it, the cluster's data was replaced by an older copy. Then the
-        /// session cannot continue
-        /// ([`RejectReason::HistoryLost`](super::RejectReason::HistoryLost)).
+        /// If the cluster does not know this request, its data was replaced by an older copy. It then
+        /// refuses the session with [`RejectReason::HistoryLost`](super::RejectReason::HistoryLost).
         received: Option<ReceivedRequest>,
     },
     /// Keeps the session from expiring. Tag 3.
@@ -71,7 +76,7 @@ pub enum ClientMessage {
     },
     /// Ends the session. Tag 6.
     CloseSession,
-    /// Gives up a command. Tag 7.
+    /// Abandons a command. Tag 7.
     ///
     /// If the command was executed, the answer is its outcome. Otherwise the answer is
     /// [`Outcome::Void`](super::Outcome::Void), and the cluster will never execute the command.
@@ -85,7 +90,7 @@ pub enum ClientMessage {
     Query {
         /// Number that the answer repeats.
         correlation: u64,
-        /// Age that the data may have.
+        /// Whether the answer may come from stale data.
         consistency: Consistency,
         /// Query for the module, at most
         /// [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX) bytes.
@@ -96,7 +101,7 @@ pub enum ClientMessage {
         /// Number that the answer repeats.
         nonce: Nonce,
     },
-    /// Asks the cluster to execute a command unless its key was used before. Needs no session. Only the
+    /// Asks the cluster to execute a command unless its idempotency key was used before. Needs no session. Only the
     /// leader answers, with a [`QueryResponse`](super::ServerMessage::QueryResponse). Tag 10.
     KeyedCommand {
         /// Number that the answer repeats.
@@ -105,8 +110,8 @@ pub enum ClientMessage {
         key: [u8; 16],
         /// Time for which the cluster remembers the key.
         lifetime: KeyLifetime,
-        /// Hash of the command as its author wrote it. The cluster refuses another command with the
-        /// same key.
+        /// Hash of the input that the payload was made from, such as the JSON of an HTTP call. The cluster
+        /// refuses a repeat of the idempotency key with a different fingerprint.
         fingerprint: [u8; 16],
         /// SHA-256 hash of the module that the payload was encoded for. If another module is active,
         /// the outcome is [`Overloaded`](super::Outcome::Overloaded), and the payload must be encoded
@@ -118,8 +123,8 @@ pub enum ClientMessage {
         /// [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX) bytes.
         payload: Vec<u8>,
     },
-    /// Names the client for which a node of the cluster uses this connection. Only nodes may send it.
-    /// Tag 11.
+    /// Says that a node uses this connection on behalf of a client, for example to forward its HTTP calls.
+    /// Only nodes may send it. Tag 11.
     ActFor {
         /// Name of the client. Empty for a client without a name.
         client: String,
@@ -145,7 +150,7 @@ pub struct ReceivedRequest {
 }
 
 byte_enum! {
-    /// Age that the data for a query may have.
+    /// Whether the answer to a query may come from stale data.
     #[derive(Default)]
     pub enum Consistency as "consistency" {
         /// The answer includes every command that was acknowledged before the query was sent. Only
@@ -181,6 +186,7 @@ impl ClientMessage {
                 let creation_key = CreationKey(r.array()?);
                 let timeout_ms = r.u32()?;
                 let (capabilities, count) = Capabilities::read(r)?;
+                // The map is shorter than the list in the frame if a name is repeated.
                 if capabilities.0.len() != count {
                     return Err(DecodeError::DuplicateCapability);
                 }
@@ -190,14 +196,7 @@ impl ClientMessage {
                 session: SessionId(r.array()?),
                 secret: SessionSecret(r.array()?),
                 nonce: r.nonce()?,
-                // Clients of release 0.1.0 end the message before this field.
-                received: if r.rest().is_empty() {
-                    None
-                } else {
-                    let received =
-                        ReceivedRequest { request: read_request(r)?, created_at: r.i64()? };
-                    Some(received).filter(|received| received.request.0 != 0)
-                },
+                received: read_received_request(r)?,
             },
             3 => Self::KeepAlive { timestamp: r.i64()? },
             4 => Self::Command {
@@ -220,13 +219,7 @@ impl ClientMessage {
                 lifetime: KeyLifetime::from_byte(r.u8()?)?,
                 fingerprint: r.array()?,
                 module: r.array()?,
-                session: {
-                    let claim = SessionClaim {
-                        session: SessionId(r.array()?),
-                        secret: SessionSecret(r.array()?),
-                    };
-                    Some(claim).filter(|claim| claim.session.0 != [0; 16])
-                },
+                session: read_session_claim(r)?,
                 payload: r.payload()?,
             },
             11 => Self::ActFor { client: r.text16()? },
@@ -241,7 +234,8 @@ impl ClientMessage {
     /// # Errors
     /// A field or the whole frame is too long.
     pub fn encode(&self) -> Result<Vec<u8>, EncodeError> {
-        let mut writer = FrameWriter::new(Version::V2, self.tag_and_name().0);
+        let (tag, _) = self.tag_and_name();
+        let mut writer = FrameWriter::new(Version::V2, tag);
         let w = &mut writer;
         match self {
             Self::CreateSession { nonce, creation_key, timeout_ms, capabilities } => {
@@ -289,7 +283,7 @@ impl ClientMessage {
                 w.u8(*lifetime as u8);
                 w.bytes(fingerprint);
                 w.bytes(module);
-                w.bytes(&session.map_or([0; 16], |claim| claim.session.0));
+                w.bytes(&session.map_or(NO_SESSION, |claim| claim.session.0));
                 w.bytes(&session.map_or([0; 32], |claim| claim.secret.0));
                 w.payload("command", payload)?;
             }
@@ -319,4 +313,19 @@ impl ClientMessage {
             Self::ActFor { .. } => (11, "ActFor"),
         }
     }
+}
+
+/// Reads the last field of a `ContinueSession`, in which request 0 stands for none.
+fn read_received_request(r: &mut FrameReader<'_>) -> Result<Option<ReceivedRequest>, DecodeError> {
+    // Clients of release 0.1.0 end the message before this field.
+    if r.rest().is_empty() {
+        return Ok(None);
+    }
+    let received = ReceivedRequest { request: read_request(r)?, created_at: r.i64()? };
+    Ok(if received.request.0 == 0 { None } else { Some(received) })
+}
+
+fn read_session_claim(r: &mut FrameReader<'_>) -> Result<Option<SessionClaim>, DecodeError> {
+    let claim = SessionClaim { session: SessionId(r.array()?), secret: SessionSecret(r.array()?) };
+    Ok(if claim.session.0 == NO_SESSION { None } else { Some(claim) })
 }

@@ -8,7 +8,7 @@ use crate::{
 
 /// Outcome of a command or query.
 ///
-/// There are three groups:
+/// The *kind* is the byte that stands for the outcome in a frame. There are three groups:
 ///
 /// - A final outcome never changes. The cluster gives the same answer if the client sends the
 ///   command again. See [`is_final`](Self::is_final).
@@ -16,7 +16,7 @@ use crate::{
 ///   identifier. See [`is_retryable`](Self::is_retryable).
 /// - [`TooLarge`](Self::TooLarge), [`NoModule`](Self::NoModule) and [`Forbidden`](Self::Forbidden)
 ///   are neither: the cluster has not executed the command, and has not recorded it. Before the next
-///   command, give this one up with [`ClientMessage::Void`](super::ClientMessage::Void).
+///   command, abandon this one with [`ClientMessage::Void`](super::ClientMessage::Void).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -37,10 +37,10 @@ pub enum Outcome {
         /// Code of the trap, as docs/internals/module-abi.md lists them.
         code: u8,
     },
-    /// Another command had the same identifier before. This one was not executed. Final, kind 3.
+    /// A different command had the same identifier before. This one was not executed. Final, kind 3.
     Conflict,
-    /// The cluster has forgotten the outcome, because the identifier is below an earlier
-    /// `lowest_pending`. Final, kind 4.
+    /// The cluster has forgotten the outcome. The client had said that it no longer needs it, by
+    /// sending a `lowest_pending` above this identifier. Final, kind 4.
     Evicted,
     /// A command before this one is missing. Send all commands again, beginning with `expected`.
     /// Retryable, kind 5.
@@ -64,10 +64,10 @@ pub enum Outcome {
     Fenced,
     /// The command or query is too long. Kind 10.
     TooLarge {
-        /// Greatest length in bytes.
+        /// Maximum length in bytes.
         bytes_max: u32,
     },
-    /// The client gave up the command, and the cluster will never execute it. Final, kind 11.
+    /// The client abandoned the command, and the cluster will never execute it. Final, kind 11.
     Void,
     /// The cluster has no active module. Kind 12.
     NoModule,

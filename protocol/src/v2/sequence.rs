@@ -11,8 +11,8 @@ use crate::{DecodeError, EncodeError, Version, frame::read_header, wire::FrameWr
 ///
 /// A frame with tag 14 has a position, followed by the whole frame of a
 /// [`KeyedCommand`](super::ClientMessage::KeyedCommand) or of a [user's command](super::UserMessage::Command). Nodes
-/// send it only from core level 7 on, which shows that all nodes understand it. So it needs no
-/// [`Revision`](super::Revision) of the protocol.
+/// send it only once the cluster's feature level (its *core level*) is 7, which shows that all nodes understand it. So
+/// it needs no [`Revision`](super::Revision) of the protocol.
 ///
 /// ```
 /// use quorate_protocol::v2::SequencePosition;
@@ -36,8 +36,11 @@ pub struct SequencePosition {
     /// Smallest number that the sender still waits for. The cluster forgets the responses to commands with smaller
     /// numbers, and no longer executes such commands.
     pub lowest_pending: u64,
-    /// `None` if the order does not matter. Otherwise the command is executed in the order of the numbers, and only
-    /// after the command with this number. `Some(0)` means that it need not wait for an earlier command.
+    /// Orders the command within its sequence:
+    ///
+    /// - `None`: the order does not matter.
+    /// - `Some(4)`: it runs only after command 4, and never after a command with a higher number than its own.
+    /// - `Some(0)`: it waits for no command, but never runs after a command with a higher number either.
     pub after: Option<u64>,
     /// True if the idempotency key identifies the command. Otherwise the number does, and the key is ignored.
     pub has_key: bool,

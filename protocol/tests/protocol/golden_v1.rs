@@ -1,4 +1,7 @@
-//! Version 1 against bytes that zio-raft produced.
+//! Tests version 1 of the protocol against golden bytes. zio-raft, the Scala library that defined this version,
+//! produced them.
+//!
+//! In hex, a frame begins with `7a72616674` ("zraft"), the version and the tag of the message.
 
 use quorate_protocol::{
     Capabilities, DecodeError, Nonce, RequestId,
@@ -11,8 +14,11 @@ use serde_json::Value;
 
 use crate::support::{check_golden, from_hex};
 
-const TS: i64 = 1_705_680_000_000;
+/// The time in the golden messages, in milliseconds since the Unix epoch.
+const TIMESTAMP: i64 = 1_705_680_000_000;
 
+/// Returns the golden file. Its `fixtures` have the hex of each message that is defined below, by name. Its list
+/// `extra` has further messages, each with its direction (`dir`), `type`, fields (`args`) and `hex`.
 fn golden() -> Value {
     serde_json::from_str(include_str!("../golden/zio-raft-v1.json")).unwrap()
 }
@@ -38,17 +44,20 @@ fn client_fixtures() -> Vec<(&'static str, ClientMessage)> {
             "ContinueSession",
             ClientMessage::ContinueSession { session: "test-session-123".into(), nonce: nonce(42) },
         ),
-        ("KeepAlive", ClientMessage::KeepAlive { timestamp: TS }),
+        ("KeepAlive", ClientMessage::KeepAlive { timestamp: TIMESTAMP }),
         (
             "ClientRequest",
             ClientMessage::ClientRequest {
                 request: RequestId(100),
                 lowest_pending: RequestId(100),
                 payload: payload.clone(),
-                created_at: TS,
+                created_at: TIMESTAMP,
             },
         ),
-        ("Query", ClientMessage::Query { correlation: "corr-123".into(), payload, created_at: TS }),
+        (
+            "Query",
+            ClientMessage::Query { correlation: "corr-123".into(), payload, created_at: TIMESTAMP },
+        ),
         ("ServerRequestAck", ClientMessage::ServerRequestAck { request: RequestId(100) }),
         ("CloseSession", ClientMessage::CloseSession { reason: ClientCloseReason::ClientShutdown }),
         ("ConnectionClosed", ClientMessage::ConnectionClosed),
@@ -84,7 +93,7 @@ fn server_fixtures() -> Vec<(&'static str, ServerMessage)> {
             "SessionClosed",
             ServerMessage::SessionClosed { reason: SessionCloseReason::Shutdown, leader },
         ),
-        ("KeepAliveResponse", ServerMessage::KeepAliveResponse { timestamp: TS }),
+        ("KeepAliveResponse", ServerMessage::KeepAliveResponse { timestamp: TIMESTAMP }),
         (
             "ClientResponse",
             ServerMessage::ClientResponse { request: RequestId(100), payload: payload.clone() },
@@ -98,7 +107,11 @@ fn server_fixtures() -> Vec<(&'static str, ServerMessage)> {
         ),
         (
             "ServerRequest",
-            ServerMessage::ServerRequest { request: RequestId(100), payload, created_at: TS },
+            ServerMessage::ServerRequest {
+                request: RequestId(100),
+                payload,
+                created_at: TIMESTAMP,
+            },
         ),
         (
             "RequestError",
@@ -110,16 +123,20 @@ fn server_fixtures() -> Vec<(&'static str, ServerMessage)> {
     ]
 }
 
+/// Checks that a message has these bytes, and that the decoder ignores further bytes after them.
 #[track_caller]
 fn check_client(name: &str, message: ClientMessage, hex: &str) {
-    let longer = check_golden(name, &message, hex, ClientMessage::decode, ClientMessage::encode);
-    assert_eq!(longer, Ok(message), "{name} with bytes after the message");
+    let with_trailing_bytes =
+        check_golden(name, &message, hex, ClientMessage::decode, ClientMessage::encode);
+    assert_eq!(with_trailing_bytes, Ok(message), "{name} with bytes after the message");
 }
 
+/// Like [`check_client`], for a message from a node.
 #[track_caller]
 fn check_server(name: &str, message: ServerMessage, hex: &str) {
-    let longer = check_golden(name, &message, hex, ServerMessage::decode, ServerMessage::encode);
-    assert_eq!(longer, Ok(message), "{name} with bytes after the message");
+    let with_trailing_bytes =
+        check_golden(name, &message, hex, ServerMessage::decode, ServerMessage::encode);
+    assert_eq!(with_trailing_bytes, Ok(message), "{name} with bytes after the message");
 }
 
 #[test]
@@ -148,13 +165,13 @@ fn version_1_messages_with_unusual_values_have_the_bytes_of_zio_raft() {
         let args = MessageArgs(extra["args"].as_array().unwrap());
         let hex = extra["hex"].as_str().unwrap();
         match extra["dir"].as_str().unwrap() {
-            "client" => check_client(&name, args.client(kind), hex),
-            _ => check_server(&name, args.server(kind), hex),
+            "client" => check_client(&name, args.client_message(kind), hex),
+            _ => check_server(&name, args.server_message(kind), hex),
         }
     }
 }
 
-/// Fields of a message in the golden file. Numbers above 2^53 are texts, and payloads are hex.
+/// Fields of a message in the golden file, by position. Numbers above 2^53 are strings, and payloads are hex.
 struct MessageArgs<'a>(&'a [Value]);
 
 impl MessageArgs<'_> {
@@ -183,7 +200,7 @@ impl MessageArgs<'_> {
         self.0[at].as_str().map(Into::into)
     }
 
-    fn client(&self, kind: &str) -> ClientMessage {
+    fn client_message(&self, kind: &str) -> ClientMessage {
         match kind {
             "CreateSession" => ClientMessage::CreateSession {
                 capabilities: self.0[0]
@@ -214,7 +231,7 @@ impl MessageArgs<'_> {
         }
     }
 
-    fn server(&self, kind: &str) -> ServerMessage {
+    fn server_message(&self, kind: &str) -> ServerMessage {
         match kind {
             "SessionCreated" => {
                 ServerMessage::SessionCreated { session: self.text(0), nonce: self.nonce(1) }
@@ -263,8 +280,11 @@ impl MessageArgs<'_> {
 
 #[test]
 fn invalid_version_1_frames_are_refused() {
+    // The tags are 01 for `CreateSession`, 02 `ContinueSession`, 05 `ServerRequestAck`, 06 `CloseSession`, 07
+    // `ConnectionClosed` and 08 `Query`. Spaces in the hex only separate fields.
     let cases: &[(&str, DecodeError)] = &[
         ("", DecodeError::Truncated { offset: 0, needed: 5, left: 0 }),
+        // "GET / HTTP/1.1"
         ("474554202f20485454502f312e31", DecodeError::BadSignature),
         ("7a726166740007", DecodeError::UnsupportedVersion { version: 0 }),
         ("7a72616674ff07", DecodeError::UnsupportedVersion { version: 255 }),
@@ -298,27 +318,30 @@ fn invalid_version_1_frames_are_refused() {
 
 #[test]
 fn invalid_member_ids_are_refused() {
-    let member = |tail: &[u8]| {
+    // Decodes a `SessionClosed` that ends with `tail`, the optional member id of the leader. One bit says if there
+    // is an id. Its length (16 bits) and its text follow without padding, so they are not aligned to bytes.
+    let decode_leader = |tail: &[u8]| {
         let mut frame = from_hex("7a72616674010402");
         frame.extend_from_slice(tail);
         ServerMessage::decode(&frame)
     };
-    assert_eq!(member(&[]), Err(DecodeError::Truncated { offset: 8, needed: 1, left: 0 }));
+    assert_eq!(decode_leader(&[]), Err(DecodeError::Truncated { offset: 8, needed: 1, left: 0 }));
     assert_eq!(
-        member(&[0x80, 0x03]),
+        decode_leader(&[0x80, 0x03]),
         Err(DecodeError::Truncated { offset: 8, needed: 3, left: 2 })
     );
     assert_eq!(
-        member(&[0xff, 0xff, 0xff, 0, 0]),
+        decode_leader(&[0xff, 0xff, 0xff, 0, 0]),
         Err(DecodeError::LengthBeyondEnd { offset: 10, length: 0xffff, left: 2 })
     );
-    assert_eq!(member(&[0x80, 0x00, 0xff, 0x80]), Err(DecodeError::BadUtf8 { offset: 10 }));
+    assert_eq!(decode_leader(&[0x80, 0x00, 0xff, 0x80]), Err(DecodeError::BadUtf8 { offset: 10 }));
     // If the member is absent, all other bits are padding.
-    assert!(member(&[0x7f]).is_ok());
+    assert!(decode_leader(&[0x7f]).is_ok());
 }
 
 #[test]
 fn last_value_of_a_repeated_capability_counts() {
+    // A `CreateSession` with the capabilities a=1 and a=2.
     let frame = from_hex("7a7261667401010002000161000131000161000132000000000000002a");
     assert_eq!(
         ClientMessage::decode(&frame),

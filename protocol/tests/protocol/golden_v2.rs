@@ -1,6 +1,6 @@
-//! Version 2 against golden bytes.
+//! Tests version 2 of the protocol against golden bytes.
 //!
-//! Another encoder produced them from docs/internals/protocol.md. After the first release they never change:
+//! A separate encoder produced them from docs/internals/protocol.md. After the first release they never change:
 //! a new format then needs a new version of the protocol.
 
 use quorate_protocol::{
@@ -15,7 +15,8 @@ use serde_json::Value;
 
 use crate::support::{check_golden, from_hex};
 
-const TS: i64 = 1_705_680_000_000;
+/// The time in the golden messages, in milliseconds since the Unix epoch.
+const TIMESTAMP: i64 = 1_705_680_000_000;
 const SESSION: SessionId = SessionId([
     0x10, 0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18, 0x19, 0x1a, 0x1b, 0x1c, 0x1d, 0x1e, 0x1f,
 ]);
@@ -42,7 +43,8 @@ fn member() -> Member {
 
 fn client_messages() -> Vec<(&'static str, ClientMessage)> {
     use ClientMessage as M;
-    let [request, lowest_pending] = [RequestId(100), RequestId(98)];
+    let request = RequestId(100);
+    let lowest_pending = RequestId(98);
     vec![
         (
             "CreateSession",
@@ -73,7 +75,7 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
                 session: SESSION,
                 secret: secret(),
                 nonce: nonce(42),
-                received: Some(ReceivedRequest { request, created_at: TS }),
+                received: Some(ReceivedRequest { request, created_at: TIMESTAMP }),
             },
         ),
         (
@@ -85,7 +87,7 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
                 received: None,
             },
         ),
-        ("KeepAlive", M::KeepAlive { timestamp: TS }),
+        ("KeepAlive", M::KeepAlive { timestamp: TIMESTAMP }),
         ("Command", M::Command { request, lowest_pending, payload: payload() }),
         (
             "CommandEmpty",
@@ -135,6 +137,7 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
     ]
 }
 
+/// Returns the messages from nodes that open, keep and close a session.
 fn session_messages() -> Vec<(&'static str, ServerMessage)> {
     use ServerMessage as M;
     let rejected = |reason| M::SessionRejected {
@@ -196,13 +199,13 @@ fn session_messages() -> Vec<(&'static str, ServerMessage)> {
         ("SessionClosedProtocolError", closed(SessionCloseReason::ProtocolError)),
         ("SessionClosedClosedByClient", closed(SessionCloseReason::ClosedByClient)),
         ("SessionClosedClosedByAdministrator", closed(SessionCloseReason::ClosedByAdministrator)),
-        ("KeepAliveResponse", M::KeepAliveResponse { timestamp: TS }),
+        ("KeepAliveResponse", M::KeepAliveResponse { timestamp: TIMESTAMP }),
     ]
 }
 
-fn answers() -> Vec<(&'static str, ServerMessage)> {
+fn other_server_messages() -> Vec<(&'static str, ServerMessage)> {
     use ServerMessage as M;
-    let at = |commit_index, outcome| M::CommandResponse {
+    let committed_at = |commit_index, outcome| M::CommandResponse {
         request: RequestId(100),
         commit_index: Some(LogIndex(commit_index)),
         outcome,
@@ -211,12 +214,12 @@ fn answers() -> Vec<(&'static str, ServerMessage)> {
         |outcome| M::CommandResponse { request: RequestId(100), commit_index: None, outcome };
     let success = Outcome::Success { payload: payload() };
     vec![
-        ("CommandSuccess", at(1234, success.clone())),
+        ("CommandSuccess", committed_at(1234, success.clone())),
         (
             "CommandApplicationError",
-            at(1234, Outcome::ApplicationError { code: 404, payload: payload() }),
+            committed_at(1234, Outcome::ApplicationError { code: 404, payload: payload() }),
         ),
-        ("CommandTrapped", at(1234, Outcome::Trapped { code: 5 })),
+        ("CommandTrapped", committed_at(1234, Outcome::Trapped { code: 5 })),
         ("CommandConflict", refused(Outcome::Conflict)),
         ("CommandEvicted", refused(Outcome::Evicted)),
         ("CommandOutOfOrder", refused(Outcome::OutOfOrder { expected: RequestId(99) })),
@@ -226,14 +229,14 @@ fn answers() -> Vec<(&'static str, ServerMessage)> {
         ("CommandNotLeaderUnknown", refused(Outcome::NotLeader { leader: None })),
         ("CommandFenced", refused(Outcome::Fenced)),
         ("CommandTooLarge", refused(Outcome::TooLarge { bytes_max: 1 << 20 })),
-        ("CommandVoid", at(1234, Outcome::Void)),
+        ("CommandVoid", committed_at(1234, Outcome::Void)),
         ("CommandNoModule", refused(Outcome::NoModule)),
         ("CommandUnknown", refused(Outcome::Unknown)),
         ("CommandNoSession", refused(Outcome::NoSession)),
         ("CommandForbidden", refused(Outcome::Forbidden)),
         (
             "ServerRequest",
-            M::ServerRequest { request: RequestId(1), created_at: TS, payload: payload() },
+            M::ServerRequest { request: RequestId(1), created_at: TIMESTAMP, payload: payload() },
         ),
         (
             "QueryResponse",
@@ -270,6 +273,7 @@ fn answers() -> Vec<(&'static str, ServerMessage)> {
     ]
 }
 
+/// Returns the hex of each message by its name. `direction` is the sender: `client` or `server`.
 fn golden(direction: &str) -> serde_json::Map<String, Value> {
     let golden: Value = serde_json::from_str(include_str!("../golden/quorate-v2.json")).unwrap();
     golden[direction].as_object().unwrap().clone()
@@ -282,62 +286,70 @@ fn version_2_client_messages_have_their_golden_bytes() {
     assert_eq!(messages.len(), golden.len());
     for (name, message) in messages {
         let hex = golden[name].as_str().unwrap();
-        let longer =
+        let with_trailing_bytes =
             check_golden(name, &message, hex, ClientMessage::decode, ClientMessage::encode);
-        assert_eq!(longer, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
+        assert_eq!(with_trailing_bytes, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
     }
 }
 
 #[test]
 fn version_2_server_messages_have_their_golden_bytes() {
     let golden = golden("server");
-    let messages = [session_messages(), answers()].concat();
+    let messages = [session_messages(), other_server_messages()].concat();
     assert_eq!(messages.len(), golden.len());
     for (name, message) in messages {
         let hex = golden[name].as_str().unwrap();
-        let longer =
+        let with_trailing_bytes =
             check_golden(name, &message, hex, ServerMessage::decode, ServerMessage::encode);
-        assert_eq!(longer, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
+        assert_eq!(with_trailing_bytes, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
     }
 }
 
 #[test]
 fn invalid_version_2_frames_are_refused() {
+    // The first argument is the tag. From clients, 1 is `CreateSession`, 4 `Command`, 8 `Query` and 9
+    // `TopologyRequest`. From nodes, 4 is `SessionClosed`, 6 `CommandResponse` and 9 `Topology`.
     let header = |tag: u8| [b"zraft\x02".as_slice(), &[tag]].concat();
-    let client = |tag, fields: &[u8]| ClientMessage::decode(&[&header(tag), fields].concat());
-    let server = |tag, fields: &[u8]| ServerMessage::decode(&[&header(tag), fields].concat());
+    let from_client = |tag, fields: &[u8]| ClientMessage::decode(&[&header(tag), fields].concat());
+    let from_node = |tag, fields: &[u8]| ServerMessage::decode(&[&header(tag), fields].concat());
 
-    assert_eq!(client(0, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 0 }));
-    assert_eq!(client(12, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 12 }));
-    assert_eq!(server(11, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 11 }));
-    assert_eq!(client(9, &[0; 8]), Err(DecodeError::ZeroNonce));
+    assert_eq!(from_client(0, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 0 }));
+    assert_eq!(from_client(12, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 12 }));
+    assert_eq!(from_node(11, &[]), Err(DecodeError::UnknownTag { version: 2, tag: 11 }));
+    assert_eq!(from_client(9, &[0; 8]), Err(DecodeError::ZeroNonce));
+    // The correlation 7, the consistency 2, and an empty payload.
     assert_eq!(
-        client(8, b"\0\0\0\0\0\0\0\x07\x02\0\0\0\0"),
+        from_client(8, b"\0\0\0\0\0\0\0\x07\x02\0\0\0\0"),
         Err(DecodeError::UnknownValue { field: "consistency", value: 2 })
     );
+    // Two ids, and the length of a payload that is missing.
     assert_eq!(
-        client(4, &[[0; 16].as_slice(), &[0xff; 4]].concat()),
+        from_client(4, &[[0; 16].as_slice(), &[0xff; 4]].concat()),
         Err(DecodeError::LengthBeyondEnd { offset: 27, length: 0xffff_ffff, left: 0 })
     );
+    // The nonce, creation key and timeout of a `CreateSession`. Its capabilities follow: first a=x and a=y,
+    // and then only a count.
     let create = [[1; 8].as_slice(), &[0; 20]].concat();
     assert_eq!(
-        client(1, &[create.as_slice(), b"\0\x02\0\x01a\0\x01x\0\x01a\0\x01y"].concat()),
+        from_client(1, &[create.as_slice(), b"\0\x02\0\x01a\0\x01x\0\x01a\0\x01y"].concat()),
         Err(DecodeError::DuplicateCapability)
     );
     assert_eq!(
-        client(1, &[create.as_slice(), b"\xff\xff"].concat()),
+        from_client(1, &[create.as_slice(), b"\xff\xff"].concat()),
         Err(DecodeError::Truncated { offset: 37, needed: 2, left: 0 })
     );
     assert_eq!(
-        server(4, &[1, 2]),
+        from_node(4, &[1, 2]),
         Err(DecodeError::UnknownValue { field: "presence of a leader", value: 2 })
     );
+    // The id of the command, its log index, and the kind of its outcome.
     assert_eq!(
-        server(6, &[[0; 16].as_slice(), &[99]].concat()),
+        from_node(6, &[[0; 16].as_slice(), &[99]].concat()),
         Err(DecodeError::UnknownValue { field: "outcome", value: 99 })
     );
+    // The nonce, the leader, and the number of members.
     assert_eq!(
-        server(9, &[[1; 16].as_slice(), b"\x01\x01"].concat()),
+        from_node(9, &[[1; 16].as_slice(), b"\x01\x01"].concat()),
         Err(DecodeError::TooMany { field: "members", count: 257, count_max: 256 })
     );
     assert_eq!(
@@ -352,27 +364,32 @@ fn invalid_version_2_frames_are_refused() {
 
 #[test]
 fn outcomes_are_final_or_retryable_or_need_a_void() {
-    for (name, message) in answers() {
+    for (name, message) in other_server_messages() {
         let (ServerMessage::CommandResponse { outcome, .. }
         | ServerMessage::QueryResponse { outcome, .. }) = message
         else {
             continue;
         };
-        let expected = match outcome {
+        let (is_final, is_retryable) = match outcome {
             Outcome::Success { .. }
             | Outcome::ApplicationError { .. }
             | Outcome::Trapped { .. }
             | Outcome::Conflict
             | Outcome::Evicted
             | Outcome::Void => (true, false),
+            // The client can only abandon such a command, with the message `Void`.
             Outcome::TooLarge { .. } | Outcome::NoModule | Outcome::Forbidden => (false, false),
             _ => (false, true),
         };
-        assert_eq!((outcome.is_final(), outcome.is_retryable()), expected, "{name}");
+        assert_eq!(
+            (outcome.is_final(), outcome.is_retryable()),
+            (is_final, is_retryable),
+            "{name}"
+        );
     }
 }
 
-/// The `ContinueSession` of this release is shorter. All its other frames are today's.
+/// In that release, `ContinueSession` lacks the field `received`. All other frames are the same as today.
 #[test]
 fn frames_of_release_ed451dc_keep_their_meaning() {
     let old: Value =
@@ -402,6 +419,7 @@ fn too_many_keys_is_known_from_revision_3_on() {
     let outcome = Revision(3).known_outcome(outcome);
     let message = ServerMessage::QueryResponse { correlation: 1, applied_index: 0.into(), outcome };
     let frame = message.encode().unwrap();
+    // The kind of the outcome, and then `retry_after_ms`.
     assert!(frame.ends_with(&[17, 0, 0, 0, 7]), "{frame:?}");
     assert_eq!(ServerMessage::decode(&frame), Ok(message));
 }

@@ -21,15 +21,17 @@ fn main() -> Result<()> {
     let read = |path: &str| fs::read(path).with_context(|| format!("read {path}"));
     let old_code = read(old)?;
     let new_code = read(new)?;
+    // A shape has the imports, exports, limits and manifest of a module.
     let old_shape = Shape::read(&old_code)?;
     let new_shape = Shape::read(&new_code)?;
     if old_shape != new_shape {
         bail!("the modules differ\n {old}\n{old_shape}\n {new}\n{new_shape}");
     }
     let text = fs::read_to_string(script).with_context(|| format!("read {script}"))?;
-    let folder = Path::new(script).parent().unwrap_or_else(|| Path::new("."));
+    let directory = Path::new(script).parent().unwrap_or_else(|| Path::new("."));
+    // The simulator runs each operation twice, and compares the runs. `beside` gives the second run the new build.
     let mut machine = Sim::builder().beside(new_code).code(&old_code)?.into_machine();
-    let report = script::run(&mut machine, &text, folder, &mut |_| ())
+    let report = script::run(&mut machine, &text, directory, &mut |_| ())
         .with_context(|| format!("{old} and {new} behave differently"))?;
     println!("equal in {} calls", report.calls);
     Ok(())

@@ -1,4 +1,7 @@
 //! Simulated clients, which number and repeat their commands as real clients do.
+//!
+//! These methods of [`SimMachine`] each turn an action of a client into a log entry, and apply it. A *request* goes
+//! the other way: it is a message from the module to a client, and is kept until the client acknowledges it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +17,15 @@ use quorate_guest::SessionId;
 use quorate_protocol::v2::KeyLifetime;
 use quorate_protocol::{CreationKey, Generation, RequestId};
 
-use super::{SimMachine, SimResult};
+use super::{AppliedOperation, SimMachine, SimResult};
 use crate::failure::{Failure, ModuleError, Problem};
 
 /// State of a client for its session.
 #[derive(Debug, Clone)]
 pub(super) struct Client {
+    /// Grows with each new connection of the session. Commands from an older connection are refused.
     generation: Generation,
-    /// Id of the last command.
+    /// Id of the last command, or 0 before the first one.
     last_id: u64,
     /// Payload of the last command.
     last_command: Vec<u8>,
@@ -52,6 +56,7 @@ pub struct Request {
     pub payload: Vec<u8>,
 }
 
+/// Converts the id that modules use to the type that `core` uses. [`guest_id`] does the reverse.
 pub(super) fn protocol_id(session: SessionId) -> quorate_protocol::SessionId {
     quorate_protocol::SessionId(session.to_bytes())
 }
@@ -71,24 +76,22 @@ impl SimMachine {
         capabilities: &BTreeMap<String, String>,
         timeout: Option<Duration>,
     ) -> SimResult<SessionId> {
-        self.sessions_created += 1;
-        let mut id = SessionId::from_bytes(self.sessions_created.to_be_bytes());
-        while self.has_session(id)? {
-            // The session comes from a restored snapshot.
-            self.sessions_created += 1;
-            id = SessionId::from_bytes(self.sessions_created.to_be_bytes());
-        }
-        let timeout_ms = timeout
-            .map_or(0, |timeout| u32::try_from(timeout.as_millis().max(1)).unwrap_or(u32::MAX));
-        let mut done = self.apply(Operation::CreateSession(NewSession {
+        let id = self.unused_session_id()?;
+        // 0 asks for the default timeout, so a given timeout is at least 1 ms.
+        let timeout_ms = match timeout {
+            None => 0,
+            Some(timeout) => u32::try_from(timeout.as_millis().max(1)).unwrap_or(u32::MAX),
+        };
+        let mut applied = self.apply(Operation::CreateSession(NewSession {
             session: protocol_id(id),
             creation_key: CreationKey(id.to_bytes()),
+            // Any value works, because a simulated client never has to show its secret.
             secret_hash: [1; 32],
             timeout_ms,
             numbering: RequestNumbering::Consecutive,
             capabilities: capabilities.clone(),
         }))?;
-        Ok(match done.result() {
+        Ok(match applied.result() {
             OperationResult::Created { generation, timeout_ms, .. } => {
                 // The module may already have closed the session.
                 if self.has_session(id)? {
@@ -96,10 +99,21 @@ impl SimMachine {
                 }
                 Ok(id)
             }
-            OperationResult::Rejected(response) => Err(failure(response, done.detail())),
+            OperationResult::Rejected(response) => Err(failure(response, applied.detail())),
             OperationResult::Refused(refusal) => Err(Failure::of_refusal(refusal)),
             other => return Err(unexpected("the creation of a session", &other)),
         })
+    }
+
+    /// Numbers sessions from 1, and skips the ids of those that came with a restored snapshot.
+    fn unused_session_id(&mut self) -> Result<SessionId, Problem> {
+        loop {
+            self.sessions_created += 1;
+            let id = SessionId::from_bytes(self.sessions_created.to_be_bytes());
+            if !self.has_session(id)? {
+                return Ok(id);
+            }
+        }
     }
 
     /// Sends the next command of a session, and returns the response.
@@ -113,9 +127,8 @@ impl SimMachine {
         let id = client.last_id + 1;
         let result = self.send(session, id, payload)?;
         // A refused command did not use its id, so the next command gets the same id.
-        if !matches!(result, Err(Failure::Refused(_) | Failure::NoSession))
-            && let Some(client) = self.clients.get_mut(&session)
-        {
+        let is_refused = matches!(result, Err(Failure::Refused(_) | Failure::NoSession));
+        if !is_refused && let Some(client) = self.clients.get_mut(&session) {
             client.last_id = id;
             client.last_command = payload.to_vec();
         }
@@ -143,8 +156,8 @@ impl SimMachine {
         Ok(result)
     }
 
-    /// Sends a command with any id, to test wrong clients. The id of the next command is one higher
-    /// than that of the last command.
+    /// Sends a command with any id, to test misbehaving clients. The correct id is one higher than that of
+    /// the last command.
     ///
     /// # Errors
     /// As [`SimMachine::command`]. The command is refused if its id belongs to another command or
@@ -174,7 +187,7 @@ impl SimMachine {
         self.keyed_command(|header| Operation::KeyedCommand { header, payload })
     }
 
-    /// Applies a command that has a new idempotency key.
+    /// Applies a command that has a new idempotency key. `command` builds the operation from its header.
     pub(super) fn keyed_command(
         &mut self,
         command: impl FnOnce(KeyedCommandHeader) -> Operation,
@@ -182,6 +195,7 @@ impl SimMachine {
         let Some(active) = query::active_module(&*self.state)? else {
             return Ok(Err(Failure::Refused(Refusal::NotReady)));
         };
+        // The log index never repeats, so it makes a new idempotency key. Without a repeat, any fingerprint works.
         let key = u128::from(self.index).to_be_bytes();
         let header = KeyedCommandHeader {
             key,
@@ -195,12 +209,13 @@ impl SimMachine {
         self.respond(command(header))
     }
 
+    /// Applies a command, and returns its response.
     fn respond(&mut self, command: Operation) -> SimResult<Vec<u8>> {
-        let mut done = self.apply(command)?;
-        Ok(match done.result() {
+        let mut applied = self.apply(command)?;
+        Ok(match applied.result() {
             OperationResult::Responded { response, .. } => match response {
                 Response::Success(payload) => Ok(payload),
-                failed => Err(failure(failed, done.detail())),
+                failed => Err(failure(failed, applied.detail())),
             },
             OperationResult::Refused(refusal) => Err(Failure::of_refusal(refusal)),
             other => return Err(unexpected("a command", &other)),
@@ -215,14 +230,14 @@ impl SimMachine {
         let Some(client) = self.connected_client(session)? else {
             return Ok(Err(Failure::NoSession));
         };
-        let mut done = self.apply(Operation::Acknowledge {
+        let mut applied = self.apply(Operation::Acknowledge {
             session: protocol_id(session),
             generation: client.generation,
             up_to: RequestId(up_to),
         })?;
-        match done.result() {
+        match applied.result() {
             OperationResult::Acknowledged { .. } => {
-                Ok(done.failure(tag::REQUEST_ACKNOWLEDGED).map_or(Ok(()), Err))
+                Ok(hook_result(&applied, tag::REQUEST_ACKNOWLEDGED))
             }
             OperationResult::Refused(refusal) => Ok(Err(Failure::of_refusal(refusal))),
             other => Err(unexpected("an acknowledgement", &other)),
@@ -241,13 +256,13 @@ impl SimMachine {
         let generation = client.generation;
         let expire = Operation::ExpireSession { session, generation };
         let without_module = [Skip { position: 0, scope: SkipScope::Module }];
-        let mut done = match end {
+        let mut applied = match end {
             End::Expired => self.apply(expire)?,
             End::Lost => self.apply_skipping(expire, &without_module)?,
             End::ClosedByClient => self.apply(Operation::CloseSession { session, generation })?,
         };
-        match done.result() {
-            OperationResult::Ended(_) => Ok(done.failure(tag::SESSION_EXPIRED).map_or(Ok(()), Err)),
+        match applied.result() {
+            OperationResult::Ended(_) => Ok(hook_result(&applied, tag::SESSION_EXPIRED)),
             OperationResult::Refused(refusal) => Ok(Err(Failure::of_refusal(refusal))),
             other => Err(unexpected("the end of a session", &other)),
         }
@@ -274,8 +289,9 @@ impl SimMachine {
     /// # Errors
     /// The inner error [`Failure::NoSession`].
     pub fn reconnect(&mut self, session: SessionId) -> SimResult<()> {
-        let mut done = self.apply(Operation::ContinueSession { session: protocol_id(session) })?;
-        match done.result() {
+        let mut applied =
+            self.apply(Operation::ContinueSession { session: protocol_id(session) })?;
+        match applied.result() {
             OperationResult::Continued { generation, last_executed, timeout_ms, .. } => {
                 let mut client = Client::new(generation, last_executed.0, timeout_ms);
                 if let Some(old) = self.clients.remove(&session) {
@@ -325,7 +341,7 @@ impl SimMachine {
         Ok(query::session(&*self.state, protocol_id(session))?.is_some())
     }
 
-    /// Returns the client of a session. Reconnects it if it is disconnected.
+    /// Like [`SimMachine::client`], but first reconnects a client that the test has disconnected.
     fn connected_client(&mut self, session: SessionId) -> Result<Option<Client>, Problem> {
         let is_silent = |client: &Client| client.silent_since_us.is_some();
         if self.clients.get(&session).is_some_and(is_silent) {
@@ -334,8 +350,8 @@ impl SimMachine {
         self.client(session)
     }
 
-    /// Returns the client of a session. Connects it first if the session comes from a restored
-    /// snapshot.
+    /// Returns a copy of a session's client, or `None` if the session does not exist. A session from a restored
+    /// snapshot has no client yet, so this connects one.
     fn client(&mut self, session: SessionId) -> Result<Option<Client>, Problem> {
         if !self.clients.contains_key(&session) {
             if !self.has_session(session)? {
@@ -359,6 +375,15 @@ impl Client {
     }
 }
 
+/// Fails if the operation has called the module's hook with this [`tag`], and the hook has failed.
+fn hook_result(operation: &AppliedOperation, tag: u8) -> Result<(), Failure> {
+    match operation.failure(tag) {
+        Some(failure) => Err(failure),
+        None => Ok(()),
+    }
+}
+
+/// Converts a response that is not a success. `detail` describes a trap, for example with the message of a panic.
 pub(super) fn failure(response: Response, detail: Option<&str>) -> Failure {
     match response {
         Response::ApplicationError { code, payload } => {
@@ -369,6 +394,7 @@ pub(super) fn failure(response: Response, detail: Option<&str>) -> Failure {
     }
 }
 
+/// Returns the problem for a result that `operation` should never have.
 pub(super) fn unexpected(operation: &str, result: &OperationResult) -> Problem {
     match result {
         OperationResult::Refused(Refusal::Superseded) => {

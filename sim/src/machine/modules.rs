@@ -1,6 +1,6 @@
 //! Activates modules in the simulator: the first one, upgrades, and dry runs of migrations.
 //!
-//! It applies the same log entries as a cluster does. One thing differs: a cluster checks for lost data
+//! The simulator applies the same log entries as a cluster. One thing differs: a cluster checks for lost data
 //! on a copy before the activation. The simulator activates first, and goes back if the check fails.
 
 use std::collections::BTreeSet;
@@ -33,8 +33,8 @@ use crate::recorder::InstanceMode;
 use crate::services::STARTING;
 
 /// An upload takes at most this many entries, and the last one gets all remaining chunks. The time and
-/// the random numbers of a test depend on the number of entries. They should not change when a new
-/// library makes a large module a little larger.
+/// the random numbers of a test depend on the number of entries. With this limit, they stay the same
+/// when a new library makes a large module a little larger.
 const UPLOAD_ENTRIES_MAX: u32 = 10;
 
 impl SimMachine {
@@ -43,8 +43,10 @@ impl SimMachine {
     pub(crate) fn install(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let limits = self.limits.clone();
         self.set_limits(limits)?;
+        // If this cluster is a partition of a service, the argument also tells the module which one.
         let placed = STARTING.take().map(|place| placed_argument(&place, argument));
         self.activate(code, placed.as_deref().unwrap_or(argument))?;
+        // This entry ends the initialization. Its hash of the initial configuration is arbitrary here.
         let genesis = Operation::GenesisMark { genesis: [1; 32] };
         match self.apply(genesis)?.result() {
             OperationResult::Done => Ok(()),
@@ -102,12 +104,12 @@ impl SimMachine {
     /// Upgrades the module as a cluster does: checks the new module, migrates the data, and
     /// activates the module. To go back to an older module, upgrade to it.
     ///
-    /// The rows of a table are converted, and its staged indexes are filled, as time [advances](SimMachine::advance).
-    /// If the new module needs the end of that work, this function completes it first.
+    /// After an upgrade, timers convert rows and fill staged indexes as time [advances](SimMachine::advance). If such
+    /// work of an earlier upgrade is unfinished, and the new module depends on it, this function completes it first.
     ///
     /// # Errors
-    /// [`StartError::NotActivated`]. The old module stays active, and its data is unchanged.
-    /// [`StartError::LosesData`] likewise. [`Problem::UnreadableData`] if the new module cannot decode all values.
+    /// [`StartError::NotActivated`] or [`StartError::LosesData`]. The old module then stays active, and its data is
+    /// unchanged. [`Problem::UnreadableData`] if the new module cannot decode all values.
     pub fn upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         match self.try_upgrade(code, argument) {
             Err(StartError::NotActivated { why, .. }) if background::is_too_early(&why) => {
@@ -118,7 +120,7 @@ impl SimMachine {
         }
     }
 
-    /// Runs the steps of the background work, until they end or fail.
+    /// Fires the timers that convert rows and fill staged indexes, until this work ends or fails.
     fn finish_background_work(&mut self) -> Result<(), Problem> {
         while let Some(timer) =
             background::timers(&*self.state)?.into_iter().find(|timer| !timer.has_failed)
@@ -128,33 +130,40 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Makes one attempt at [`SimMachine::upgrade`].
     fn try_upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
+        let hash = hash_of(code);
         let before = Arc::clone(&self.state);
-        let was_stored = before.0.contains_key(&keys::module(hash_of(code)));
+        let was_stored = before.0.contains_key(&keys::module(hash));
         let clients_before = self.clients.clone();
         self.written = Some(BTreeSet::new());
         let activated = self.activate(code, argument);
         let written = self.written.take().unwrap_or_default();
-        let Err(error) = activated else {
-            let checked = self.compare_data(&before, hash_of(code), &written);
-            if let Err(StartError::LosesData(_)) = checked {
-                // A cluster would have found this on a copy, and changed nothing.
-                self.state = before;
-                self.clients = clients_before;
+        if let Err(error) = activated {
+            if !was_stored {
+                self.apply(Operation::RemoveModule { hash })?;
             }
-            return checked;
-        };
-        // The activation has failed. Apart from the upload, the state must be as before.
-        if !was_stored {
-            let hash = hash_of(code);
-            self.apply(Operation::RemoveModule { hash })?;
+            self.check_unchanged(&before)?;
+            return Err(error);
         }
-        if without_meta(&self.state) != without_meta(&before) {
+
+        let checked = self.check_data(&before, hash, &written);
+        if let Err(StartError::LosesData(_)) = checked {
+            // A cluster would have found this on a copy, and changed nothing.
+            self.state = before;
+            self.clients = clients_before;
+        }
+        checked
+    }
+
+    /// Checks that a failed upgrade has left no trace, once its upload is removed.
+    fn check_unchanged(&self, before: &InMemoryState) -> Result<(), StartError> {
+        if without_meta(&self.state) != without_meta(before) {
             return Err(StartError::Problem(Problem::Inconsistent(
                 "a failed upgrade changed the data".to_owned(),
             )));
         }
-        Err(error)
+        Ok(())
     }
 
     /// Lets later upgrades lose or reinterpret the data at the field path `place`, such as `"cards.remark"`, as
@@ -163,8 +172,9 @@ impl SimMachine {
         self.accepted.push(place.to_owned());
     }
 
-    /// Checks the data after the activation of the module `new`, which has written the keys `written`.
-    fn compare_data(
+    /// Checks that the module `new`, which is now active, can decode all data, and reads it as the old module did.
+    /// `written` has the keys that its activation has written.
+    fn check_data(
         &self,
         before: &InMemoryState,
         new: ModuleHash,
@@ -177,9 +187,11 @@ impl SimMachine {
             before,
             after: &*self.state,
             is_written: &|key| written.contains(key),
+            // Compare all rows, and never stop early.
             changed: None,
             goes_on: &|_| true,
         };
+        // The result is the comparison of both modules, or the description of a value that cannot be decoded.
         let compared = match self.decode_data()? {
             DataCheck { error: Some(mut error), next, has_trapped, .. } => {
                 if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
@@ -189,7 +201,8 @@ impl SimMachine {
             }
             _ => Ok(upgrade.compare()?),
         };
-        // A module of an earlier release may trap at these calls. Its notes must not reach the test.
+        // A module that was built with an earlier release may trap at the calls of these checks. Drop their log lines
+        // and trap details, so that they do not reach the test.
         self.library.take_notes();
         let changes = compared.map_err(Problem::UnreadableData)?.changes;
         let refused = changes.iter().filter(|change| !self.accepted.contains(&change.place));
@@ -216,7 +229,11 @@ impl SimMachine {
                 None => Err(Trap::NoSuchExport),
             };
             // A module may leave out the check.
-            if outcome == Err(Trap::NoSuchExport) || !check.add(outcome) {
+            if outcome == Err(Trap::NoSuchExport) {
+                return Ok(check);
+            }
+            let needs_another_call = check.add(outcome);
+            if !needs_another_call {
                 return Ok(check);
             }
         }
@@ -254,22 +271,27 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Stores the code in the replicated data, in chunks. Empty code is one empty chunk.
     fn upload(&mut self, hash: ModuleHash, code: &[u8]) -> Result<(), StartError> {
         let chunks: Vec<&[u8]> = match code {
             [] => vec![code],
             code => code.chunks(CHUNK_BYTES_MAX).collect(),
         };
         let total = u32::try_from(chunks.len()).expect("a module is limited in bytes");
-        let chunk = |(number, bytes): (u32, &[u8])| Operation::ModuleChunk {
+        let operation = |(number, bytes): (u32, &[u8])| Operation::ModuleChunk {
             hash,
             number,
             total,
             bytes: bytes.to_vec(),
         };
-        let mut chunks = (0..).zip(chunks).map(chunk);
+        let mut remaining = (0..).zip(chunks).map(operation);
         for entry in 1..=total.min(UPLOAD_ENTRIES_MAX) {
-            let count = if entry < UPLOAD_ENTRIES_MAX { 1 } else { usize::MAX };
-            match self.apply_entry(chunks.by_ref().take(count).collect(), &[])?.result() {
+            let operations = if entry < UPLOAD_ENTRIES_MAX {
+                remaining.by_ref().take(1).collect()
+            } else {
+                remaining.by_ref().collect()
+            };
+            match self.apply_entry(operations, &[])?.result() {
                 OperationResult::Stored => {}
                 other => return Err(clients::unexpected("a chunk", &other).into()),
             }
@@ -277,7 +299,7 @@ impl SimMachine {
         Ok(())
     }
 
-    /// `expected` is the module that is active now.
+    /// Activates an uploaded module. `expected` is the module that is active now, or `None` in a new cluster.
     fn run_activation(
         &mut self,
         expected: Option<ModuleHash>,
@@ -288,26 +310,27 @@ impl SimMachine {
             None => "quorate_init",
             Some(_) => "the migration",
         };
-        let mut done =
+        let mut applied =
             self.apply(Operation::Activate { expected, hash, argument: argument.to_vec() })?;
-        let ended = loop {
-            match done.result() {
+        let outcome = loop {
+            match applied.result() {
                 OperationResult::Stepped { next: Some(number) } => {
-                    done = self.apply(Operation::MigrationStep { number })?;
+                    applied = self.apply(Operation::MigrationStep { number })?;
                 }
                 OperationResult::Activated { .. } => break Ok(()),
                 OperationResult::NotActivated(why) => {
-                    break Err(not_activated(why, hook, done.detail()));
+                    break Err(not_activated(why, hook, applied.detail()));
                 }
                 other => return Err(clients::unexpected("an activation", &other).into()),
             }
         };
-        // Finish the migration: undo a failed one, and deliver the events that had to wait.
+        // A migration takes further steps after its outcome: it undoes its writes if it has failed, and delivers the
+        // events that had to wait for it.
         while let Some(migration) = query::migration(&*self.state)? {
             let number = migration.number;
             self.apply(Operation::MigrationStep { number })?;
         }
-        ended
+        outcome
     }
 
     /// Runs the module's migration between two state versions, even if the manifest does not list
@@ -318,16 +341,18 @@ impl SimMachine {
     pub fn dry_run_migration(&mut self, from: u32, to: u32, argument: &[u8]) -> SimResult<()> {
         let export = if to < from { Export::MigrateDown } else { Export::Migrate };
         let before = Arc::clone(&self.state);
-        let migrated = self.migrate_in_steps(export, [from, to], argument);
+        let migrated = self.migrate_in_steps(export, from, to, argument);
         self.state = before;
         migrated
     }
 
-    /// Runs the steps of a migration. Each step sees the writes of the previous ones.
+    /// Runs the steps of a migration between two state versions, without log entries. Their writes go directly into
+    /// the state, so that each step sees those of the previous ones.
     fn migrate_in_steps(
         &mut self,
         export: Export,
-        versions: [u32; 2],
+        from: u32,
+        to: u32,
         argument: &[u8],
     ) -> SimResult<()> {
         let header = CallHeader {
@@ -337,14 +362,14 @@ impl SimMachine {
             ..CallHeader::default()
         };
         let fuel = self.limits.module.fuel_per_command;
-        let versions = versions.map(u32::to_le_bytes).concat();
+        let versions = [from, to].map(u32::to_le_bytes).concat();
         let mut kind = tag::MIGRATE;
         // From the second step on, the input also has the number and the cursor of the step.
-        let mut fields = Vec::new();
+        let mut step_fields = Vec::new();
         for number in 1_u32..=MIGRATION_STEPS_MAX {
             let input = header.input(kind, |input| {
                 input.extend_from_slice(&versions);
-                input.extend_from_slice(&fields);
+                input.extend_from_slice(&step_fields);
                 input.extend_from_slice(argument);
             });
             let mut call =
@@ -356,14 +381,16 @@ impl SimMachine {
             let Ok(ModuleReturn::NextStep(cursor)) = call.outcome else {
                 return Ok(Ok(()));
             };
-            let keyed = |(key, value): (Vec<u8>, _)| ([&[MODULE_DATA][..], &key].concat(), value);
-            let writes = call.writes.into_iter().map(keyed);
+            let with_prefix =
+                |(key, value): (Vec<u8>, _)| ([&[MODULE_DATA][..], &key].concat(), value);
+            let writes = call.writes.into_iter().map(with_prefix);
             Arc::make_mut(&mut self.state).write(writes);
             kind = tag::MIGRATE_STEP;
             // A cursor is at most 4 KiB.
             let length = cursor.len() as u32;
-            fields = [&number.to_le_bytes()[..], &length.to_le_bytes(), &cursor].concat();
+            step_fields = [&number.to_le_bytes()[..], &length.to_le_bytes(), &cursor].concat();
         }
+        // As on a node, a migration with too many steps fails as if it was out of fuel.
         Ok(Err(Failure::of_trap(Trap::OutOfFuel, None)))
     }
 
@@ -387,6 +414,8 @@ fn without_meta(state: &InMemoryState) -> impl PartialEq + '_ {
     all.filter(|(key, _)| key.as_slice() != keys::META).collect::<Vec<_>>()
 }
 
+/// Describes a refused activation. `hook` names the function of the module that may have failed, and is empty if
+/// none has run. `detail` describes a trap.
 fn not_activated(why: NotActivated, hook: &str, detail: Option<&str>) -> StartError {
     let mut text = why.explain(hook);
     if let (NotActivated::Failed(Response::Trapped(_)), Some(detail)) = (&why, detail) {

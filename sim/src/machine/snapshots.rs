@@ -1,4 +1,7 @@
 //! Reads snapshots of a cluster, and writes snapshots of the simulation.
+//!
+//! The *core level* in the data is the version of the replicated behaviour (`quorate_core::levels`). A simulation
+//! always runs at the newest level, so it raises the level of an older snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +19,10 @@ use quorate_core::{levels, query};
 use super::SimMachine;
 use crate::failure::{Problem, StartError};
 
-/// Content of a snapshot.
+/// The cluster id in the snapshots that a simulation writes.
+const SIMULATED_CLUSTER: [u8; 16] = [0; 16];
+
+/// The content of a snapshot that was read.
 pub(crate) struct Restored {
     pub(crate) state: InMemoryState,
     /// Log index of the last applied entry.
@@ -32,7 +38,7 @@ pub(crate) fn restore(source: impl SnapshotSource) -> Result<Restored, SnapshotD
     while let Some(record) = reader.next_record()? {
         state.insert(record.key.to_vec(), record.value.into());
     }
-    let is_simulated = header.cluster == [0; 16];
+    let is_simulated = header.cluster == SIMULATED_CLUSTER;
     Ok(Restored { state: InMemoryState(state), index: header.index, is_simulated })
 }
 
@@ -46,18 +52,20 @@ pub(super) fn at_newest_level(mut state: InMemoryState) -> InMemoryState {
     state
 }
 
-/// Returns true if all timers have the names and records of the levels after the first.
+/// Returns true if all timers are stored in the format of core level 2 and later.
 fn has_newer_timers(state: &InMemoryState) -> bool {
     let (start, end) = keys::timers_by_name();
     state.0.range(start..end).all(|(key, value)| {
+        // The key is a prefix of one byte, and the name of the timer.
         TimerEvent::from_name(&key[1..]).is_some()
             && Timer::from_bytes(value).is_ok_and(|timer| timer.first_due_us <= timer.due_us)
     })
 }
 
+/// Writes a snapshot of `state`, whose last applied entry is `index`.
 fn encode(state: &InMemoryState, index: u64) -> std::io::Result<Vec<u8>> {
     let header = SnapshotHeader {
-        cluster: [0; 16],
+        cluster: SIMULATED_CLUSTER,
         term: 1,
         index,
         membership: Vec::new(),
@@ -79,7 +87,8 @@ impl SimMachine {
             return Err(StartError::Snapshot(text));
         }
         self.limits = query::limits(&restored.state)?;
-        // The simulator of release 0.1.1 wrote the newer timers, but no level.
+        // Raising the level converts the timers to the newer format. But the simulator of release 0.1.1 already wrote
+        // that format, without a level. For such a snapshot, only set the level, or the timers are converted twice.
         let mut state = restored.state;
         if restored.is_simulated && has_newer_timers(&state) {
             state = at_newest_level(state);
@@ -108,7 +117,7 @@ impl SimMachine {
     /// Returns a snapshot of the data, in the format of `quorate snapshot save`.
     ///
     /// # Errors
-    /// [`Problem::Inconsistent`] if restoring the snapshot gives other data.
+    /// [`Problem::Inconsistent`] if restoring the snapshot gives different data.
     pub fn snapshot(&self) -> Result<Vec<u8>, Problem> {
         self.snapshot_and_state().map(|(bytes, _)| bytes)
     }
@@ -153,10 +162,10 @@ mod tests {
         InMemoryState(values.iter().map(pair).collect())
     }
 
-    /// Writes a snapshot with another term.
+    /// Writes the same snapshot as `encode(state, 7)`, but with a different term.
     fn encode_of_term_2(state: &InMemoryState) -> Vec<u8> {
         let header = SnapshotHeader {
-            cluster: [0; 16],
+            cluster: SIMULATED_CLUSTER,
             term: 2,
             index: 7,
             membership: Vec::new(),
@@ -185,7 +194,7 @@ mod tests {
             let read = read_back(&encode(&other, 7).unwrap(), &held);
             assert_eq!(read, wrong_data);
         }
-        // The data is equal, but a new snapshot has other bytes.
+        // The data is equal, but a new snapshot has different bytes.
         let read = read_back(&encode_of_term_2(&held), &held);
         assert_eq!(read, wrong_data);
     }

@@ -1,4 +1,4 @@
-//! Virtual time.
+//! Virtual time of the simulator. As a test advances it, timers fire and the sessions of silent clients expire.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use crate::failure::Problem;
 
 /// Maximum number of timers that fire in one call of [`SimMachine::advance`].
 const FIRED_MAX: u32 = 100_000;
+/// [`SimMachine::advance`] stops at this time. Each further entry needs a later one, so there must be room above it.
+const TIME_MAX_US: u64 = u64::MAX / 2;
 
 /// An event at a certain time.
 enum Due {
@@ -40,11 +42,10 @@ impl SimMachine {
     pub fn advance(&mut self, duration: Duration) -> Result<(), Problem> {
         let start_us = self.now_us;
         let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        // Never advance to the largest time, because the next entry needs a later one.
-        let until_us = start_us.saturating_add(duration_us).min(u64::MAX / 2);
+        let until_us = start_us.saturating_add(duration_us).min(TIME_MAX_US);
         let mut fired = 0;
         while let Some(due) = self.next_due(until_us)? {
-            // The entry gets the next microsecond as its time.
+            // The event's own entry advances the time by a microsecond. So stop a microsecond earlier.
             self.now_us = self.now_us.max(due.at_us().saturating_sub(1));
             match due {
                 Due::Timer { due_us, name } => {
@@ -62,6 +63,7 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Applies the entry that fires a timer.
     pub(super) fn fire(&mut self, due_us: u64, name: Vec<u8>) -> Result<(), Problem> {
         let mut done = self.apply(Operation::FireTimer { name, due_us })?;
         match done.result() {

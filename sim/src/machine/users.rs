@@ -1,4 +1,6 @@
 //! Commands and queries of users, with the results that the HTTP API gives them.
+//!
+//! A *user* is a person who has signed in with a login provider. A *visitor* has not, and can send only public queries.
 
 use quorate_core::entry::Operation;
 use quorate_core::module::{Export, Trap};
@@ -37,12 +39,14 @@ impl SimMachine {
         self.user_query(VISITOR, payload)
     }
 
+    /// `user` is the JSON of a user, or [`VISITOR`].
     fn user_query(&mut self, user: &str, payload: &[u8]) -> SimResult<Vec<u8>> {
         let result = self.run_query(Export::UserQuery, |target| target.user_input(user, payload));
         Ok(result?.map_err(for_user))
     }
 }
 
+/// Encodes a user. Fails if the result is longer than a node allows.
 fn json_of(user: &User) -> Result<String, Problem> {
     let json = user.to_json();
     if json.len() > JSON_BYTES_MAX {
@@ -54,7 +58,7 @@ fn json_of(user: &User) -> Result<String, Problem> {
     Ok(json)
 }
 
-/// A module without the export has opened nothing.
+/// Returns the failure as a user sees it. If the module has no exports for users, everything is forbidden to them.
 fn for_user(failure: Failure) -> Failure {
     if failure.trap() == Some(Trap::NoSuchExport) { Failure::forbidden() } else { failure }
 }

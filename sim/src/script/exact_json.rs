@@ -27,7 +27,8 @@ impl<'de> Deserialize<'de> for ExactJson {
         let raw = Box::<RawValue>::deserialize(deserializer)?;
         let text = raw.get();
         let is_integer = || text.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
-        // Parsing a `Value` first also limits the depth of the recursion.
+        // Parse a `Value` to learn what kind of JSON this is. That also refuses JSON that is nested too deeply for the
+        // recursion below, where a list or an object is parsed again with exact items.
         let rounded: Value = serde_json::from_str(text).map_err(de::Error::custom)?;
         let exact = match rounded {
             Value::Array(_) => serde_json::from_str(text).map(Self::List),
@@ -49,7 +50,7 @@ impl PartialEq for ExactJson {
             (Self::Scalar(left), Self::Scalar(right)) => left == right,
             (Self::List(left), Self::List(right)) => left == right,
             (Self::Object(left), Self::Object(right)) => left == right,
-            // JavaScript writes the float 1e20 with all its zeros.
+            // JavaScript writes the float 1e20 with all its zeros, so it looks like a long integer. The two are equal.
             (Self::LongInteger(digits), Self::Scalar(float))
             | (Self::Scalar(float), Self::LongInteger(digits)) => {
                 float.as_f64().is_some_and(|float| float.to_string() == *digits)

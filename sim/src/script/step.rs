@@ -1,4 +1,11 @@
 //! The steps of a script, as JSON (docs/reference/scripts.md).
+//!
+//! Several steps share these fields:
+//!
+//! - `by` or `of`: the name that the script has given to a session.
+//! - `user`: the person who sends a command or query, in place of a session.
+//! - `fails`: the step must fail, with any application error.
+//! - `expect`: the step must have exactly this result. Without `fails` and `expect`, it must succeed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,11 +29,11 @@ pub(super) enum Step {
     Again(Again),
     /// Runs a query.
     Query(Query),
-    /// Checks the unacknowledged requests of a session.
+    /// Checks the requests that the module has sent to a session, and that are not acknowledged yet.
     Requests(Requests),
     /// Acknowledges the requests of a session up to a number.
     Acknowledge(Acknowledge),
-    /// Ends a session. The reason is a number of docs/internals/module-abi.md.
+    /// Ends a session.
     End(End),
     /// Disconnects the client of a session.
     Disconnect(SessionName),
@@ -123,6 +130,7 @@ pub(super) struct Acknowledge {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct End {
     pub(super) name: String,
+    /// 1 if the session expired, and 2 if the client closed it.
     pub(super) reason: u8,
 }
 
@@ -144,6 +152,7 @@ pub(super) struct Advance {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Migrate {
+    /// The state version before the migration. `to` is the one after it.
     pub(super) from: u32,
     pub(super) to: u32,
     #[serde(default)]
@@ -153,8 +162,9 @@ pub(super) struct Migrate {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Upgrade {
-    /// Path relative to the folder of the script.
+    /// Path relative to the directory of the script.
     pub(super) file: PathBuf,
+    /// The input of the migration.
     #[serde(default)]
     pub(super) argument: HexBytes,
     #[serde(default)]
@@ -197,7 +207,7 @@ pub(super) enum Payload {
     Hex(HexBytes),
 }
 
-/// A payload from the module.
+/// A payload from the module, in the form in which a script shows or expects it.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ShownPayload {
@@ -217,12 +227,13 @@ pub(super) enum Expectation {
     Hex(HexBytes),
     /// An application error.
     Error(ModuleError),
-    /// The slug of a trap.
+    /// The name of a trap, such as `out-of-fuel`.
     Trap(String),
-    /// The slug of a refusal by the cluster.
+    /// The name of a refusal by the cluster, such as `no-session`.
     Refused(String),
 }
 
+/// An expected application error. Without `message`, only the code must match.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct ModuleError {
@@ -271,8 +282,9 @@ impl<'de> Deserialize<'de> for HexBytes {
             .chars()
             .map(|digit| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
             .collect();
-        let digits = digits.filter(|digits| digits.len().is_multiple_of(2));
-        let digits = digits.ok_or_else(|| serde::de::Error::custom("not hexadecimal"))?;
+        let Some(digits) = digits.filter(|digits| digits.len().is_multiple_of(2)) else {
+            return Err(serde::de::Error::custom("not hexadecimal"));
+        };
         let bytes = digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]);
         Ok(Self(bytes.collect()))
     }

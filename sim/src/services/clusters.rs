@@ -1,4 +1,5 @@
-//! The simulated partitions of all services, each under its place. They run different modules, so
+//! The simulated partitions of all services, for [`Services`](super::Services) and its relays. Each partition is a
+//! cluster of its own, and is found by its [`Place`], such as `bank 2 of 4`. They run different modules, so
 //! their types are erased.
 
 use std::any::Any;
@@ -74,7 +75,8 @@ impl Clusters {
         })
     }
 
-    /// Sends a reserved query. Returns `None` if the module does not use messages.
+    /// Sends a query that the module's library answers, such as `quorate.outbox`. Returns `None` if the module does
+    /// not use messages.
     pub(super) fn ask<T: DeserializeOwned>(&mut self, place: &Place, query: &Query) -> Option<T> {
         match self.send(&Request::query(place, query)) {
             Ok(answer) => serde_json::from_slice(&answer).ok(),
@@ -94,10 +96,12 @@ impl Clusters {
         answers
     }
 
+    /// Returns, for each partition, the state of the messages that it sends.
     pub(super) fn outboxes(&mut self) -> BTreeMap<Place, OutboxStatus> {
         self.ask_all(&Query::Outbox(()))
     }
 
+    /// Returns, for each partition, how far it has received the messages of each sender.
     pub(super) fn inboxes(&mut self) -> BTreeMap<Place, Vec<Receipt>> {
         self.ask_all(&Query::Inbox(()))
     }

@@ -1,7 +1,10 @@
 //! Two competing relays, and an unreliable network between them and the partitions.
 //!
-//! A relay carries the messages of a pair of partitions in *rounds* of requests, which a [`Courier`]
-//! directs. [`Relays::step`] interleaves the rounds of both relays at random, and loses, repeats and
+//! A *relay* is a client that carries messages between partitions. A *pair* is a sending and a receiving partition.
+//! In one *round*, a relay fetches a pair's messages from the sender, delivers them to the receiver, and tells the
+//! sender that they have arrived. A [`Courier`] decides which request of the round comes next.
+//!
+//! [`Relays::step`] interleaves the rounds of both relays at random, and loses, repeats and
 //! delays their requests. [`Relays::finish`] delivers all remaining messages without faults.
 
 use std::collections::BTreeMap;
@@ -20,7 +23,8 @@ const LATE_ARRIVAL_PERCENT: u32 = 10;
 /// The chance that a step looks for waiting messages although rounds are running, in percent.
 const POLL_PERCENT: u32 = 20;
 
-/// The percentages of a relay's requests that go wrong in [`Services::run`](crate::Services::run). The default is 10 for each.
+/// The percentages of a relay's requests that go wrong in [`Services::run`](crate::Services::run).
+/// The default is 10 for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Faults {
     /// The request, or its answer, never arrives.
@@ -54,8 +58,7 @@ struct Round {
 #[derive(Debug)]
 pub(super) struct Relays {
     pub(super) faults: Faults,
-    /// The state of the random number generator.
-    random: u64,
+    random_state: u64,
     couriers: BTreeMap<CourierId, Courier>,
     rounds: Vec<Round>,
     /// Delayed and repeated requests that are still in the network. No relay waits for their answers.
@@ -66,7 +69,7 @@ impl Relays {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             faults: Faults::default(),
-            random: seed,
+            random_state: seed,
             couriers: BTreeMap::new(),
             rounds: Vec::new(),
             late: Vec::new(),
@@ -86,16 +89,19 @@ impl Relays {
 
     /// Returns the next number of the generator SplitMix64.
     pub(super) fn random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let state = self.random_state;
+        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
 
+    /// Draws a number below `bound`.
     fn below(&mut self, bound: usize) -> usize {
         (self.random() % bound as u64) as usize
     }
 
+    /// Returns true with this chance.
     fn happens(&mut self, percent: u32) -> bool {
         self.below(100) < percent as usize
     }
@@ -155,6 +161,9 @@ impl Relays {
     }
 
     /// Runs rounds without faults until no message moves, and no request is in the network.
+    ///
+    /// Each pass runs a round for the pairs that need one, and then lets the late requests arrive. These may deliver
+    /// messages too, so another pass follows them.
     #[track_caller]
     pub(super) fn finish(&mut self, clusters: &mut Clusters) {
         self.abandon_rounds();
@@ -175,7 +184,7 @@ impl Relays {
         panic!("the messages do not end");
     }
 
-    /// Runs a whole round without faults. Returns the number of messages that have left the pair.
+    /// Runs a whole round without faults. Returns the number of messages that no longer wait at the sender.
     #[track_caller]
     fn run_round(&mut self, clusters: &mut Clusters, pair: PairId) -> u64 {
         let courier = self.courier(clusters, &CourierId { relay: 0, pair });

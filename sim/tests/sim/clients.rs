@@ -1,4 +1,7 @@
-//! Sessions, commands, requests, timers.
+//! Tests sessions, commands, requests and timers in the simulator.
+//!
+//! The module is `probe.rs`, whose commands say what to do. It sends the request "welcome" to each new session, and
+//! lists ended sessions and fired timers in its collections `ended` and `fired`.
 
 use std::time::Duration;
 
@@ -7,14 +10,16 @@ use quorate_sim::{End, Failure, Refusal, Sim, Trap};
 
 use crate::probe::{Command, Probe, REFUSED};
 
+/// Starts the probe with one session, whose welcome is already acknowledged.
 fn start() -> (Sim<Probe>, SessionId) {
     let mut sim = Sim::native::<Probe>();
     let session = sim.session(&[("role", "test")]);
-    sim.acknowledge(session, 1).unwrap();
+    let welcome_id = 1;
+    sim.acknowledge(session, welcome_id).unwrap();
     (sim, session)
 }
 
-/// Returns the values of the collection `name`.
+/// Returns the values of the collection `name`. `ended` is ordered by session, and `fired` by log index.
 fn stored(sim: &Sim<Probe>, name: &str) -> Vec<String> {
     let prefix = [name.as_bytes(), b"\0"].concat();
     sim.state()
@@ -65,6 +70,7 @@ fn wrong_command_ids_are_refused() {
     let (mut sim, session) = start();
     sim.call(session, Command::Time).unwrap();
     let other = br#""Random""#;
+    // Id 1 is taken, so the next command must have id 2.
     let refused = |refusal| Err(Failure::Refused(refusal));
     assert_eq!(sim.send_bytes(session, 1, other), refused(Refusal::Conflict));
     let expected = quorate_protocol::RequestId(2);
@@ -89,6 +95,7 @@ fn requests_stay_in_order_until_they_are_acknowledged() {
     let nobody = SessionId::from_bytes([9; 16]);
     for text in ["one", "two"] {
         let to = vec![bob, nobody, alice];
+        // Sends the text once to each of these sessions.
         sim.call(alice, Command::Send(to, text.into(), 1)).unwrap();
     }
     assert_eq!(sim.requests(bob), ["welcome", "one", "two"]);
@@ -96,7 +103,7 @@ fn requests_stay_in_order_until_they_are_acknowledged() {
     sim.acknowledge(bob, 2).unwrap();
     assert_eq!(sim.requests(bob), ["two"]);
     assert_eq!(sim.acknowledge(nobody, 1), Err(Failure::NoSession));
-    // The hook fails, but the request is deleted.
+    // The probe's hook fails for request 3, but the request is deleted.
     assert_eq!(sim.acknowledge(bob, 3).unwrap_err().code(), Some(REFUSED));
     assert!(sim.requests(bob).is_empty());
     assert_eq!(sim.failed_hooks().len(), 1);
@@ -109,6 +116,7 @@ fn module_learns_why_a_session_ended() {
     sim.call(session, Command::Close(session)).unwrap();
     sim.expire(ids[0]);
     sim.close(ids[1]);
+    // The module does not learn of this end.
     sim.end(ids[2], End::Lost);
     assert_eq!(
         stored(&sim, "ended"),
@@ -123,6 +131,7 @@ fn session_with_too_many_unacknowledged_requests_is_closed() {
     let (mut sim, alice) = start();
     sim.set_limits(|limits| limits.outbox_requests_max = 3);
     let bob = sim.session(&[]);
+    // With the welcome, three more requests exceed the limit.
     let flood = Command::Send(vec![bob], String::new(), 3);
     sim.call(alice, flood).unwrap();
     assert_eq!(sim.sessions(), [alice]);
@@ -138,6 +147,7 @@ fn session_ends_after_its_timeout_unless_the_client_reconnects() {
     for session in [bob, eve] {
         sim.disconnect(session);
     }
+    // The default timeout is 90 s.
     sim.advance(Duration::from_secs(80));
     assert_eq!(sim.sessions(), [alice, bob, eve]);
     sim.reconnect(bob).unwrap();
@@ -162,6 +172,7 @@ fn timers_fire_once_and_in_order_of_time() {
     sim.advance(Duration::from_secs(100));
     assert_eq!(sim.time(), before.after(Duration::from_secs(100)));
     sim.advance(Duration::from_secs(100));
+    // The probe stores the key of each timer and its payload, which is the key in capitals.
     assert_eq!(stored(&sim, "fired"), ["early EARLY", "moved MOVED", "late LATE"]);
     assert_eq!(sim.failed_hooks(), []);
 }
@@ -169,12 +180,14 @@ fn timers_fire_once_and_in_order_of_time() {
 #[test]
 fn timer_fires_again_if_it_is_set_again_or_fails() {
     let (mut sim, session) = start();
+    // Both are due in 10 s. The probe sets `again` for another 10 s each time, and panics at `fails`.
     sim.call(session, Command::Timer("again".into(), 10)).unwrap();
     sim.call(session, Command::Timer("fails".into(), 10)).unwrap();
     sim.advance(Duration::from_secs(35));
+    // `again` has fired at 10, 20 and 30 s.
     assert_eq!(stored(&sim, "fired").len(), 3);
     let failed = &sim.failed_hooks();
-    // The failing timer fires again after 1, 2, 4, 8 and 16 s.
+    // `fails` has fired at 10 s, and then five more times with a backoff.
     assert_eq!(failed.len(), 6);
     assert_eq!(failed[0].hook, "the hook for a timer");
     assert_eq!(failed[0].failure.trap(), Some(Trap::Panicked));
@@ -185,6 +198,7 @@ fn timer_fires_again_if_it_is_set_again_or_fails() {
 #[should_panic(expected = "timers fired within")]
 fn endless_timers_are_detected() {
     let (mut sim, session) = start();
+    // Each time that this timer fires, the probe sets it for the current time.
     sim.call(session, Command::Timer("endless".into(), 1)).unwrap();
     sim.advance(Duration::from_secs(2));
 }
@@ -219,6 +233,7 @@ fn limits_of_the_cluster_apply() {
     let too_large = Failure::Refused(Refusal::TooLarge { bytes_max: 20 });
     let long = Command::Note("x".repeat(20));
     assert_eq!(sim.call(session, long), Err(too_large));
+    // With its key and the overhead of a write, a note of five characters uses all of `write_bytes_max`.
     let written = sim.call(session, Command::Note("123456".into())).unwrap_err();
     assert_eq!(written.trap(), Some(Trap::WriteLimit));
     sim.call(session, Command::Note("12345".into())).unwrap();

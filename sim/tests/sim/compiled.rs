@@ -12,15 +12,19 @@ fn prebuilt(module: &str) -> PathBuf {
 }
 
 fn run(machine: &mut SimMachine, script: &str) -> Result<ScriptReport, Box<ScriptError>> {
-    let folder = prebuilt("none");
-    script::run(machine, script, folder.parent().unwrap(), &mut |_| ())
+    // Paths in the script are relative to the directory of the prebuilt modules.
+    let any_module = prebuilt("none");
+    script::run(machine, script, any_module.parent().unwrap(), &mut |_| ())
 }
 
-/// Returns a module in WebAssembly.
+/// Assembles a module from WebAssembly text.
 ///
-/// `state` is the state version, and may add more fields to the manifest. `apply` is the body of
-/// `quorate_apply`, and `more` has other exports. Inputs are written to address 4096, and address 8
-/// has an empty success.
+/// - `state` is the state version. More fields of the manifest may follow it, with escaped quotes.
+/// - `apply` is the body of `quorate_apply`, which then succeeds.
+/// - `more` has other exports.
+///
+/// The memory has the three bytes `key` at address 16, and inputs at 4096. `$success` returns the address and the
+/// length of an outcome, in the two halves of a number. That outcome is the zero byte at address 8: an empty success.
 fn wat(state: &str, apply: &str, more: &str) -> Vec<u8> {
     let text = r#"(module
       (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
@@ -39,7 +43,8 @@ fn wat(state: &str, apply: &str, more: &str) -> Vec<u8> {
     wat::parse_str(text).unwrap()
 }
 
-/// Body of a function that stores the tag of its input.
+/// Body of a function that stores the tag of its input under `key`. The tag is byte 53, and gives the kind of the call:
+/// 1 for a command, 2 for a new session, and 8 for a migration.
 const STORES: &str =
     "(call $put (i32.const 16) (i32.const 3) (i32.add (local.get 0) (i32.const 53)) (i32.const 1))";
 
@@ -61,6 +66,7 @@ fn counter_in_c_passes_the_script_of_the_counter_in_rust() {
 
 #[test]
 fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
+    // The payload in hex is `{"add":-1}`.
     let code = |module| fs::read(prebuilt(module)).unwrap();
     let mut machine = Sim::code(&code("counter")).unwrap().into_machine();
     run(
@@ -80,10 +86,10 @@ fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
 
 #[test]
 fn counters_in_c_and_rust_handle_unusual_commands_equally() {
-    let mut both: Vec<SimMachine> = ["counter", "counter-c"]
+    let mut machines: Vec<SimMachine> = ["counter", "counter-c"]
         .map(|module| Sim::code(&fs::read(prebuilt(module)).unwrap()).unwrap().into_machine())
         .into();
-    let sessions: Vec<_> = both
+    let sessions: Vec<_> = machines
         .iter_mut()
         .map(|machine| machine.create_session(&Default::default(), None).unwrap().unwrap())
         .collect();
@@ -112,16 +118,20 @@ fn counters_in_c_and_rust_handle_unusual_commands_equally() {
         "5",
         "",
     ] {
-        let outcomes: Vec<Result<Vec<u8>, ()>> = both
+        let outcomes: Vec<Result<Vec<u8>, ()>> = machines
             .iter_mut()
             .zip(&sessions)
             .map(|(machine, session)| {
                 let result = machine.command(*session, command.as_bytes()).unwrap();
-                result.map_err(|failure| assert!(failure.code().is_some(), "{command}: {failure}"))
+                // A failure must be an error and not a trap. The errors of the two modules may differ.
+                if let Err(failure) = &result {
+                    assert!(failure.code().is_some(), "{command}: {failure}");
+                }
+                result.map_err(drop)
             })
             .collect();
         assert_eq!(outcomes[0], outcomes[1], "{command:?}");
-        assert_eq!(both[0].data(), both[1].data(), "{command:?}");
+        assert_eq!(machines[0].data(), machines[1].data(), "{command:?}");
     }
 }
 
@@ -131,10 +141,11 @@ fn trap_in_a_migration_changes_no_data() {
     let session = sim.session(&[]);
     sim.call_bytes(session, b"").unwrap();
     let state = sim.state();
-    let keys = sim.machine().snapshot().unwrap().len();
+    let snapshot_bytes = sim.machine().snapshot().unwrap().len();
     assert_eq!(state[&b"key"[..]], [1]);
 
-    let migrates = |body: &str| {
+    // Returns a module with state version 2, whose migration writes a key and then runs `body`.
+    let with_migration = |body: &str| {
         let export = format!(
             "(func (export \"quorate_migrate\") (param i32 i32) (result i64) {STORES} {body})"
         );
@@ -145,13 +156,13 @@ fn trap_in_a_migration_changes_no_data() {
         ("(loop br 0) unreachable", "the migration trapped: out-of-fuel"),
         ("(i64.const -1)", "the migration trapped: bad-outcome"),
     ] {
-        let failed = sim.upgrade_to_code::<()>(&migrates(body), b"").unwrap_err();
+        let failed = sim.upgrade_to_code::<()>(&with_migration(body), b"").unwrap_err();
         assert!(failed.why.to_string().starts_with(text), "{failed}");
         sim = failed.sim;
         assert_eq!(sim.state(), state);
-        assert_eq!(sim.machine().snapshot().unwrap().len(), keys);
+        assert_eq!(sim.machine().snapshot().unwrap().len(), snapshot_bytes);
     }
-    let mut sim = sim.upgrade_to_code::<()>(&migrates("(call $success)"), b"").unwrap();
+    let mut sim = sim.upgrade_to_code::<()>(&with_migration("(call $success)"), b"").unwrap();
     assert_eq!(sim.state()[&b"key"[..]], [8], "the tag of a migration");
     sim.call_bytes(session, b"").unwrap();
     assert_eq!(sim.state()[&b"key"[..]], [1]);
@@ -164,6 +175,7 @@ fn invalid_modules_are_refused_with_the_violated_rule() {
         (b"(module)".to_vec(), "module-text"),
         (wat("0", "", ""), "module-manifest"),
         (wat::parse_str("(module (memory 1))").unwrap(), "module-abi"),
+        // 9 MiB.
         (vec![0; 9 << 20], "module-too-large"),
     ] {
         match Sim::code(&code).unwrap_err() {
@@ -199,6 +211,7 @@ impl quorate_guest::Module for NoTypes {
 #[test]
 #[should_panic(expected = "the write of key \"key\"")]
 fn module_that_keeps_data_in_its_memory_is_detected() {
+    // Counts its calls in a global, and stores the count. The second run reuses an instance, so it stores more.
     let remembers = "(global.set $calls (i64.add (global.get $calls) (i64.const 1)))
         (i64.store (i32.const 32) (global.get $calls))
         (call $put (i32.const 16) (i32.const 3) (i32.const 32) (i32.const 8))";
@@ -209,6 +222,7 @@ fn module_that_keeps_data_in_its_memory_is_detected() {
 
 #[test]
 fn fuel_is_counted_and_ends_a_loop() {
+    // Loops forever if the input has 63 bytes: the header, and a payload of one byte.
     let code = wat("1", "(if (i32.eq (local.get 1) (i32.const 63)) (then (loop (br 0))))", "");
     let mut sim = Sim::builder()
         .limits(|limits| limits.module.fuel_per_command = 100_000)
@@ -227,6 +241,7 @@ fn fuel_is_counted_and_ends_a_loop() {
 /// `cargo xtask modules --check` relies on this.
 #[test]
 fn difference_between_two_builds_is_detected() {
+    // The other build stores the byte before the tag. `beside` uses it for the second run of each operation.
     let other = STORES.replace("53", "52");
     let beside = Sim::builder().beside(wat("1", &other, ""));
     let mut machine = beside.code(&wat("1", STORES, "")).unwrap().into_machine();

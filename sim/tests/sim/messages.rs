@@ -2,6 +2,14 @@
 //!
 //! A shop sends charges to billing. The amount of a charge decides what happens to it: see the
 //! constants. Each module keeps a journal of the amounts that it has handled.
+//!
+//! A *place* says which partition a cluster is, such as `billing 3 of 4`. With four partitions, the account alice
+//! belongs to partition 3, and carol to partition 2.
+//!
+//! A *pair* is a sending and a receiving partition, and numbers its messages from 1. A message that billing answers
+//! with an error comes back to the shop as a *refusal*. A message that cannot be handled at all *stops* the pair. An
+//! operator can then *give it up*: either *skip* it, or *return* it as a refusal. A pair also stops if its two sides
+//! disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/build/messages.md).
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Peer, Sender, partition_of};
@@ -20,7 +28,7 @@ const DECLINED: u64 = 5;
 const TRAPS: u64 = 666;
 /// The shop cannot take this amount back.
 const NO_REFUND: u64 = 1000;
-/// The shop charges one cent instead of this amount.
+/// When billing refuses this amount, the shop charges one cent instead.
 const RETRIED: u64 = 10_000;
 
 const CHARGES: Outbox<Charge> = Outbox::new("billing/charge").key("account").capacity(3000);
@@ -81,7 +89,8 @@ enum BillingError {
     Declined { cents: u64 },
 }
 
-fn charge<M: Module>(cx: &mut Context<M>, from: &Peer, cents: u64) -> Result<()> {
+/// Records a charge in the journal, or refuses it. Both versions of billing use this.
+fn take_charge<M: Module>(cx: &mut Context<M>, from: &Peer, cents: u64) -> Result<()> {
     record(cx, cents, from.service.clone())?;
     if cents.is_multiple_of(DECLINED) {
         Err(BillingError::Declined { cents }.into())
@@ -97,9 +106,10 @@ impl Billing {
     #[message(from = "shop", key = account)]
     fn charge(cx: &mut Context<Self>, from: &Peer, message: Charge) -> Result<()> {
         assert_ne!(message.cents, TRAPS, "a bug");
-        charge(cx, from, message.cents)
+        take_charge(cx, from, message.cents)
     }
 
+    // Returns the next id of this partition. `order` is only there to give the command a partition key.
     #[command(key = order.account)]
     fn new_id(cx: &mut Context<Self>, order: Charge) -> Result<u64> {
         drop(order);
@@ -112,14 +122,15 @@ impl Billing {
     }
 }
 
-/// Has no bug, takes notes, and accepts another sender.
+/// The next version of billing. It has no bug, takes notes, and accepts a second sender. Its relay is the client
+/// `courier`.
 struct Corrected;
 
 #[module(name = "billing", collections(IDS, JOURNAL), error = BillingError, relay = "courier")]
 impl Corrected {
     #[message(from = "shop", from = "outlet", key = account)]
     fn charge(cx: &mut Context<Self>, from: &Peer, message: Charge) -> Result<()> {
-        charge(cx, from, message.cents)
+        take_charge(cx, from, message.cents)
     }
 
     #[message(from = "shop")]
@@ -158,20 +169,20 @@ impl World {
     }
 
     /// Sends a charge for each amount, and delivers all waiting messages.
-    fn carry(&mut self, amounts: &[u64]) {
+    fn buy_and_deliver(&mut self, amounts: &[u64]) {
         self.buy(amounts);
         self.services.deliver().unwrap();
     }
 
     /// Delivers all messages, and expects that a pair stops with this reason.
     #[track_caller]
-    fn stops(&mut self, reason: &str) -> StoppedPair {
+    fn deliver_until_stop(&mut self, reason: &str) -> StoppedPair {
         let pair = *self.services.deliver().unwrap_err();
         assert!(pair.reason.contains(reason), "{pair}");
         pair
     }
 
-    /// Returns the messages up to a number to the shop, as an operator does if billing is gone.
+    /// Sends the messages up to number `up_to` back to the shop, as an operator does if billing is gone.
     fn return_without_receiver(&mut self, up_to: u64) {
         let give_up = json!({ "service": "billing", "partition": 1, "up-to": up_to, "without-receiver": true });
         let shop = self.services.partition(&self.shop, 1);
@@ -188,8 +199,8 @@ impl World {
         amounts(self.services.of(&self.shop).refunds())
     }
 
-    /// Deploys [`Corrected`], and returns the amounts of a partition after all messages.
-    fn correct(mut self, partition: u32) -> Vec<u64> {
+    /// Deploys [`Corrected`], delivers all messages, and returns the amounts that a partition has accepted.
+    fn correct_billing(mut self, partition: u32) -> Vec<u64> {
         let upgrade = |sim: Sim<Billing>| sim.upgrade_to::<Corrected>(b"").unwrap();
         let billing = self.services.upgrade(self.billing, upgrade);
         assert_eq!(self.services.deliver(), Ok(()));
@@ -202,7 +213,7 @@ fn amounts(journal: Result<Vec<(u64, String)>, Failure>) -> Vec<u64> {
     journal.unwrap().into_iter().map(|(cents, _)| cents).collect()
 }
 
-/// Sends a reserved command as a client without a name.
+/// Sends a command that the module's library handles, such as `quorate.place`, as a client without a name.
 fn command<M>(sim: &mut Sim<M>, json: &Value) -> Result<Value, Failure> {
     let response = sim.machine().command_without_session(json.to_string().as_bytes()).unwrap();
     response.map(|json| serde_json::from_slice(&json).unwrap())
@@ -212,12 +223,13 @@ fn query<M>(sim: &mut Sim<M>, json: &Value) -> Value {
     serde_json::from_slice(&sim.query_bytes(json.to_string().as_bytes()).unwrap()).unwrap()
 }
 
-fn code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
+/// Returns the error code of a call, which must have failed.
+fn error_code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
     result.unwrap_err().code().unwrap()
 }
 
 /// Returns the command that sets the place of a partition of billing.
-fn place(partition: u32, count: u32) -> Value {
+fn place_command(partition: u32, count: u32) -> Value {
     json!({ "quorate.place": { "service": "billing", "partition": partition, "count": count } })
 }
 
@@ -239,14 +251,16 @@ fn messages_and_refusals_arrive_once_and_in_order() {
 #[test]
 fn handlers_get_the_sender_and_the_error_and_can_send_again() {
     let mut world = World::new(0);
-    world.carry(&[RETRIED, 2]);
+    world.buy_and_deliver(&[RETRIED, 2]);
     let World { services, shop, billing } = &mut world;
     assert_eq!(services.of(shop).refunds().unwrap(), [(RETRIED, "declined".to_owned())]);
     let charges = services.of(billing).charges().unwrap();
     assert_eq!(charges, [(2, "shop".to_owned()), (1, "shop".to_owned())]);
+    // The shop keeps nothing of the delivered messages.
     let stored = services.partition(shop, 1).state();
-    let is_left = |key: &Vec<u8>| key.starts_with(b"billing/") || key.starts_with(b"quorate.queue");
-    assert!(!stored.keys().any(is_left));
+    let is_message =
+        |key: &Vec<u8>| key.starts_with(b"billing/") || key.starts_with(b"quorate.queue");
+    assert!(!stored.keys().any(is_message));
 }
 
 #[test]
@@ -268,49 +282,55 @@ fn batches_shrink_to_the_limits_of_both_sides() {
 fn full_outbox_fails_the_whole_command() {
     let mut world = World::new(0);
     world.buy(&[1; 2999]);
-    assert_eq!(code(world.services.of(&world.shop).buy("alice", vec![1, 1])), Error::OUTBOX_FULL);
+    assert_eq!(
+        error_code(world.services.of(&world.shop).buy("alice", vec![1, 1])),
+        Error::OUTBOX_FULL
+    );
     assert_eq!(world.services.waiting(), 2999);
     let large = world.services.of(&world.shop).note("x".repeat(128 << 10));
-    assert_eq!(code(large), Error::VALUE_TOO_LARGE);
+    assert_eq!(error_code(large), Error::VALUE_TOO_LARGE);
 }
 
 #[test]
 fn refusal_is_sent_again_while_the_outbox_is_full() {
     let mut world = World::new(0);
     world.buy(&[RETRIED]);
-    world.carry(&[2; 2999]);
+    world.buy_and_deliver(&[2; 2999]);
     assert_eq!(world.refunded(), [RETRIED]);
     assert_eq!(world.charged(1).last(), Some(&1));
 }
 
 #[test]
 fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
+    // The shop learns that billing has 4 partitions. Its backup is then restored beside a billing with 2.
     let mut world = World::with_partitions(0, 4);
-    world.carry(&[1]);
+    world.buy_and_deliver(&[1]);
     world.buy(&[2]);
-    let shop = world.services.back_up(&world.shop, 1);
+    let backup = world.services.back_up(&world.shop, 1);
     let mut world = World::with_partitions(0, 2);
-    world.services.restore(&shop);
-    world.stops("billing now has 2 partitions");
+    world.services.restore(&backup);
+    world.deliver_until_stop("billing now has 2 partitions");
+
+    // The operator returns the message that waits for the old partition 3. Newer ones then go to the new billing.
     world.buy(&[3]);
     let give_up =
         json!({ "service": "billing", "partition": 3, "up-to": 2, "without-receiver": true });
     command(world.services.partition(&world.shop, 1), &json!({ "quorate.return": give_up }))
         .unwrap();
-    world.carry(&[4]);
+    world.buy_and_deliver(&[4]);
     assert_eq!(world.refunded(), [2]);
     assert_eq!(world.charged(1), [3, 4]);
 
-    // The replacement is gone, too, before the sender has learned its count.
-    world.services.restore(&shop);
-    world.stops("billing now has 2 partitions");
+    // Start again, but this time the new billing disappears too, before the shop has learned its count.
+    world.services.restore(&backup);
+    world.deliver_until_stop("billing now has 2 partitions");
     let stopped = world.services.back_up(&world.shop, 1);
     let mut services = Services::new(0);
     let shop = services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
-    let restored = services.deliver().unwrap_err();
-    services.resume(&restored).unwrap();
+    let pair = services.deliver().unwrap_err();
+    services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
 }
 
@@ -318,18 +338,19 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
 fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
     for (up_to, refunded) in [(2, &[2, DECLINED][..]), (4, &[2, 3, DECLINED])] {
         let mut world = World::new(0);
-        world.carry(&[1]);
+        world.buy_and_deliver(&[1]);
         world.buy(&[2, 3, DECLINED]);
-        // The acknowledgement gets lost.
+        // Billing takes the messages, but the restore makes the shop forget that, as if the acknowledgement was lost.
         let unacknowledged = world.services.back_up(&world.shop, 1);
-        world.carry(&[]);
+        world.buy_and_deliver(&[]);
         world.services.restore(&unacknowledged);
         world.return_without_receiver(up_to);
-        let pair =
-            world.stops(&format!("messages 2 to {up_to} were given up without the receiver"));
+        let pair = world.deliver_until_stop(&format!(
+            "messages 2 to {up_to} were given up without the receiver"
+        ));
         assert!(!pair.reason.contains("restored"), "{pair}");
         world.services.resume(&pair).unwrap();
-        world.carry(&[6]);
+        world.buy_and_deliver(&[6]);
         assert_eq!(world.charged(1), [1, 2, 3, 6]);
         assert_eq!(world.refunded(), refunded);
     }
@@ -338,18 +359,18 @@ fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
 #[test]
 fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
     let mut world = World::new(0);
-    world.carry(&[1]);
+    world.buy_and_deliver(&[1]);
     world.buy(&[2, 3, 4]);
     let unacknowledged = world.services.back_up(&world.shop, 1);
-    world.carry(&[]);
+    world.buy_and_deliver(&[]);
     world.services.restore(&unacknowledged);
     world.return_without_receiver(2);
-    let pair = world.stops("the receiver is back");
+    let pair = world.deliver_until_stop("the receiver is back");
     world.return_without_receiver(3);
-    assert_eq!(code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
-    world.stops("the messages 2 to 3 were given up");
+    assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
+    world.deliver_until_stop("the messages 2 to 3 were given up");
     world.services.resume(&pair).unwrap();
-    world.carry(&[]);
+    world.buy_and_deliver(&[]);
     assert_eq!(world.charged(1), [1, 2, 3, 4]);
     assert_eq!(world.refunded(), [2, 3]);
 }
@@ -357,10 +378,11 @@ fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
 #[test]
 fn relay_that_lacks_the_receiver_keeps_the_stop_after_a_restore() {
     let mut world = World::new(0);
+    // Stop the pair by restoring billing. Then move the shop to a simulation without billing.
     let empty = world.services.back_up(&world.billing, 1);
-    world.carry(&[1]);
+    world.buy_and_deliver(&[1]);
     world.services.restore(&empty);
-    world.stops("the receiver was restored");
+    world.deliver_until_stop("the receiver was restored");
     let stopped = world.services.back_up(&world.shop, 1);
     let mut services = Services::new(0);
     services.add("shop", 1, Sim::native::<Shop>);
@@ -375,13 +397,14 @@ fn trap_stops_only_its_pair_until_a_deployment() {
     let mut world = World::with_partitions(0, 4);
     world.buy(&[1, 2, TRAPS, 3]);
     world.services.of(&world.shop).buy("carol", vec![7]).unwrap();
-    let pair = world.stops("billing 3 of 4 traps at message 3 (charge): trap panicked");
+    let pair =
+        world.deliver_until_stop("billing 3 of 4 traps at message 3 (charge): trap panicked");
     assert_eq!(pair.to.partition, 3);
     assert_eq!(pair.next, 3);
     assert_eq!(pair.waiting, 2);
     assert_eq!(world.charged(3), [1, 2]);
     assert_eq!(world.charged(2), [7]);
-    assert_eq!(world.correct(3), [1, 2, TRAPS, 3]);
+    assert_eq!(world.correct_billing(3), [1, 2, TRAPS, 3]);
 }
 
 #[test]
@@ -390,21 +413,22 @@ fn unknown_message_and_unknown_sender_stop_until_a_deployment() {
     world.buy(&[1]);
     world.services.of(&world.shop).note("hello").unwrap();
     world.buy(&[2]);
-    world.stops("cannot take message 2 (note): the module has no handler");
-    assert_eq!(world.correct(1), [1, 0, 2]);
+    world.deliver_until_stop("cannot take message 2 (note): the module has no handler");
+    assert_eq!(world.correct_billing(1), [1, 0, 2]);
 
     let mut world = World::new(0);
     let outlet = world.services.add("outlet", 1, Sim::native::<Shop>);
     world.services.of(&outlet).buy("alice", vec![1]).unwrap();
     world.buy(&[2]);
-    world.stops("does not accept the sender outlet");
-    assert_eq!(world.correct(1), [2, 1]);
+    world.deliver_until_stop("does not accept the sender outlet");
+    assert_eq!(world.correct_billing(1), [2, 1]);
 }
 
 #[test]
 fn unreadable_and_misplaced_messages_are_not_taken() {
     let mut world = World::with_partitions(0, 4);
     let billing = world.services.partition(&world.billing, 1);
+    // Delivers the first message of the shop as a relay would, addressed to the place in `to`.
     let mut deliver = |to: Value, body: Value| {
         let delivery = json!({
             "from": { "service": "shop", "partition": 1 }, "to": to["quorate.place"],
@@ -414,14 +438,14 @@ fn unreadable_and_misplaced_messages_are_not_taken() {
         command(billing, &json!({ "quorate.deliver": delivery }))
     };
     let charge = json!({ "account": "alice", "cents": 1 });
-    assert_eq!(code(deliver(place(3, 4), charge.clone())), Error::WRONG_PLACE);
+    assert_eq!(error_code(deliver(place_command(3, 4), charge.clone())), Error::WRONG_PLACE);
     let newer = json!({ "account": "alice", "cents": 1, "currency": "EUR" });
     for (body, reason) in [
         (json!(7), "it is unreadable"),
         (newer, "does not know the field `currency`"),
         (charge, "belongs to partition 3 of 4"),
     ] {
-        let response = deliver(place(1, 4), body).unwrap();
+        let response = deliver(place_command(1, 4), body).unwrap();
         assert!(response["stopped"].as_str().unwrap().contains(reason), "{response}");
         assert_eq!(response["receipt"]["last"]["number"], 0);
     }
@@ -431,14 +455,15 @@ fn unreadable_and_misplaced_messages_are_not_taken() {
 fn operator_skips_or_returns_a_message() {
     let mut world = World::new(0);
     world.buy(&[TRAPS, 1, TRAPS, NO_REFUND, 2]);
-    let pair = world.stops("traps at message 1");
-    assert_eq!(code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
+    let pair = world.deliver_until_stop("traps at message 1");
+    assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
     world.services.skip_first(&pair).unwrap();
-    let second = world.stops("traps at message 3");
+    let second = world.deliver_until_stop("traps at message 3");
     // The same command again does not drop another message.
     world.services.skip_first(&pair).unwrap();
     world.services.return_first(&second).unwrap();
-    let third = world.stops("cannot handle the refusal of message 4 (charge): no refund");
+    let third =
+        world.deliver_until_stop("cannot handle the refusal of message 4 (charge): no refund");
     assert_eq!(world.refunded(), [TRAPS]);
     world.services.skip_first(&third).unwrap();
     world.services.deliver().unwrap();
@@ -465,20 +490,20 @@ fn messages_wait_for_a_service_that_does_not_exist_yet() {
 fn restored_receiver_stops_the_pair() {
     for waiting in [&[][..], &[3, 4]] {
         let mut world = World::new(0);
-        world.carry(&[1]);
+        world.buy_and_deliver(&[1]);
         let backup = world.services.back_up(&world.billing, 1);
-        world.carry(&[2]);
+        world.buy_and_deliver(&[2]);
         world.services.restore(&backup);
         world.buy(waiting);
-        let pair = world.stops("the receiver was restored");
+        let pair = world.deliver_until_stop("the receiver was restored");
         assert_eq!(world.charged(1), [1]);
         world.services.resume(&pair).unwrap();
-        world.carry(&[DECLINED, 6]);
+        world.buy_and_deliver(&[DECLINED, 6]);
         assert_eq!(world.charged(1), [&[1], waiting, &[6]].concat());
         assert_eq!(world.refunded(), [DECLINED]);
         // The same backup again.
         world.services.restore(&backup);
-        world.stops("the receiver was restored");
+        world.deliver_until_stop("the receiver was restored");
     }
 }
 
@@ -487,15 +512,15 @@ fn restored_sender_stops_the_pair() {
     for before in [&[][..], &[1]] {
         for waiting in [&[][..], &[2], &[2, 3], &[7, 8], &[2, 3, 4]] {
             let mut world = World::new(0);
-            world.carry(before);
+            world.buy_and_deliver(before);
             let backup = world.services.back_up(&world.shop, 1);
-            world.carry(&[2, 3]);
+            world.buy_and_deliver(&[2, 3]);
             world.services.restore(&backup);
             world.buy(waiting);
-            let pair = world.stops("was restored from an older backup");
+            let pair = world.deliver_until_stop("was restored from an older backup");
             assert_eq!(world.charged(1), [before, &[2, 3]].concat());
             world.services.resume(&pair).unwrap();
-            world.carry(&[9]);
+            world.buy_and_deliver(&[9]);
             assert_eq!(world.charged(1), [before, &[2, 3], waiting, &[9]].concat());
         }
     }
@@ -506,25 +531,26 @@ fn restored_sender_gets_its_refusals_again_or_stops() {
     let mut world = World::new(0);
     world.buy(&[1, DECLINED]);
     let backup = world.services.back_up(&world.shop, 1);
-    world.carry(&[]);
+    world.buy_and_deliver(&[]);
     world.services.restore(&backup);
-    world.carry(&[]);
+    world.buy_and_deliver(&[]);
     assert_eq!(world.charged(1), [1]);
     assert_eq!(world.refunded(), [DECLINED]);
     // With the next batch, the receiver forgets the refusal.
-    world.carry(&[2]);
+    world.buy_and_deliver(&[2]);
     world.services.restore(&backup);
-    world.stops("the sender was restored");
+    world.deliver_until_stop("the sender was restored");
 }
 
 #[test]
 fn status_shows_the_number_and_age_of_waiting_messages() {
     let mut world = World::new(0);
-    world.carry(&[1]);
+    world.buy_and_deliver(&[1]);
     world.buy(&[2]);
     let sent = world.services.partition(&world.shop, 1).time().as_micros();
     world.buy(&[3]);
     let shop = world.services.partition(&world.shop, 1);
+    // The first pair is for messages whose partition is not known yet.
     let pair = &query(shop, &json!({ "quorate.outbox": null }))["pairs"][1];
     assert_eq!(pair["service"], json!("billing"));
     assert_eq!(pair["partition"], json!(1));
@@ -534,6 +560,7 @@ fn status_shows_the_number_and_age_of_waiting_messages() {
 
 #[test]
 fn only_the_relay_carries_messages() {
+    // Only a relay may send `route` and `batch`. The capability `quorate.client` gives a session the name of a client.
     let route = br#"{"quorate.route":{"service":"billing","count":1,"limit":1}}"#;
     let batch = br#" { "quorate.batch":{"service":"billing","partition":1,"limit":1}}"#;
     let mut shop = Sim::native::<Shop>();
@@ -551,10 +578,10 @@ fn only_the_relay_carries_messages() {
     assert!(machine.query_as_visitor(status).unwrap().is_err());
 
     let mut billing = Sim::native::<Corrected>();
-    let [relay, own] =
+    let [relay, courier] =
         ["relay", "courier"].map(|name| billing.session(&[("quorate.client", name)]));
     assert!(billing.call_bytes(relay, route).unwrap_err().is_forbidden());
-    assert!(billing.call_bytes(own, route).is_ok());
+    assert!(billing.call_bytes(courier, route).is_ok());
 }
 
 #[test]
@@ -563,32 +590,40 @@ fn place_is_set_once_and_only_before_the_first_command() {
     let mut sim = Sim::native::<Billing>();
     assert_eq!(query(&mut sim, &json!({ "quorate.place": null })), Value::Null);
     for (partition, count) in [(0, 4), (5, 4), (1, 65)] {
-        assert_eq!(code(command(&mut sim, &place(partition, count))), Error::WRONG_PLACE);
+        assert_eq!(
+            error_code(command(&mut sim, &place_command(partition, count))),
+            Error::WRONG_PLACE
+        );
     }
     for _ in 0..2 {
-        assert_eq!(command(&mut sim, &place(2, 4)), Ok(Value::Null));
+        assert_eq!(command(&mut sim, &place_command(2, 4)), Ok(Value::Null));
     }
-    assert_eq!(code(command(&mut sim, &place(3, 4))), Error::WRONG_PLACE);
-    assert_eq!(query(&mut sim, &json!({ "quorate.place": null })), place(2, 4)["quorate.place"]);
+    assert_eq!(error_code(command(&mut sim, &place_command(3, 4))), Error::WRONG_PLACE);
+    assert_eq!(
+        query(&mut sim, &json!({ "quorate.place": null })),
+        place_command(2, 4)["quorate.place"]
+    );
     let Err(Failure::Error(error)) = sim.new_id(order("alice")) else { panic!("no error") };
     assert_eq!(error.message(), "the key belongs to partition 3 of 4, and this is billing 2 of 4");
+    // A partition only hands out ids that belong to it.
     for _ in 0..10 {
         assert_eq!(partition_of(&sim.new_id(order("carol")).unwrap().to_string(), 4), 2);
     }
 
+    // After the first command, a cluster can only become the single partition of its service.
     let mut used = Sim::native::<Billing>();
     assert_eq!(used.new_id(order("alice")), Ok(1));
-    assert_eq!(code(command(&mut used, &place(2, 4))), Error::WRONG_PLACE);
-    assert_eq!(command(&mut used, &place(1, 1)), Ok(Value::Null));
+    assert_eq!(error_code(command(&mut used, &place_command(2, 4))), Error::WRONG_PLACE);
+    assert_eq!(command(&mut used, &place_command(1, 1)), Ok(Value::Null));
 
     let mut without_keys = Sim::native::<Shop>();
     without_keys.buy("alice", vec![1]).unwrap();
-    assert_eq!(code(command(&mut without_keys, &place(2, 4))), Error::WRONG_PLACE);
+    assert_eq!(error_code(command(&mut without_keys, &place_command(2, 4))), Error::WRONG_PLACE);
 }
 
 const RETYPED: Outbox<u64> = Outbox::new("billing/charge");
 
-/// A shop whose charges have another type.
+/// A shop whose charges have a different type.
 struct Retyped;
 
 #[module(name = "shop", collections(IDS, JOURNAL))]
@@ -610,7 +645,7 @@ fn deployment_checks_the_types_of_waiting_messages() {
 #[test]
 fn message_can_change_its_type_once_none_waits() {
     let mut world = World::new(0);
-    world.carry(&[1]);
+    world.buy_and_deliver(&[1]);
     let World { mut services, shop, .. } = world;
     services.upgrade(shop, |sim| sim.upgrade_to::<Retyped>(b"").unwrap());
     assert_eq!(services.deliver(), Ok(()));

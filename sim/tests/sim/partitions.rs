@@ -1,5 +1,5 @@
 //! Tests of the template `partitioned`, a bank whose transfers cross partitions as messages. It must
-//! keep its money whatever happens to the batches, and behave like its twin in TypeScript.
+//! keep its money whatever happens to the messages on their way, and behave like its twin in TypeScript.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,7 @@ const PARTITIONS: u32 = 64;
 const ACCOUNTS: u32 = 128;
 const DEPOSIT: u64 = 10_000;
 
+/// Starts a partition, without the checks that would repeat its work.
 fn start() -> Sim<Bank> {
     let checks = Checks { twice: false, snapshots: false, codec: false };
     Sim::builder().checks(checks).native().unwrap()
@@ -24,10 +25,10 @@ fn keeps_the_money(seed: u64) {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut services = Services::new(seed);
     let bank = services.add("bank", PARTITIONS, start);
-    // Every fourth account does not exist, so credits are refused.
     let names: Vec<_> = (0..ACCOUNTS).map(|number| format!("{seed}-{number}")).collect();
     let mut model = BTreeMap::new();
     for (number, name) in names.iter().enumerate() {
+        // Every fourth account is never opened, so transfers to it are refused.
         if number % 4 == 3 {
             continue;
         }
@@ -35,17 +36,19 @@ fn keeps_the_money(seed: u64) {
         model.insert(name, services.of(&bank).deposit(name, DEPOSIT).unwrap());
     }
     for _ in 0..150 {
-        // A few busy accounts give some pairs long queues.
+        // Most transfers are among four busy accounts, so that long queues form between their partitions.
         let bound = if random.next_u32() % 4 == 0 { ACCOUNTS } else { 4 };
         let from = &names[(random.next_u32() % bound) as usize];
         let to = &names[(random.next_u32() % bound) as usize];
         let amount = u64::from(random.next_u32() % 50 + 1);
         let is_sent = services.of(&bank).transfer(from, to, amount).is_ok();
-        assert!(is_sent || !model.contains_key(from) || !model.contains_key(to));
+        let both_exist = model.contains_key(from) && model.contains_key(to);
+        assert!(is_sent || !both_exist);
         if is_sent && model.contains_key(to) {
             *model.get_mut(from).unwrap() -= amount;
             *model.get_mut(to).unwrap() += amount;
         }
+        // Let the relays send a few requests, so that some transfers stay on their way.
         services.run(random.next_u32() % 20);
     }
     let delivered = services.deliver();
@@ -69,11 +72,14 @@ fn sixty_four_partitions_keep_the_money_through_500_seeds() {
     (0..500).for_each(keeps_the_money);
 }
 
-/// The random mark of a message and its time both have this number of digits.
+/// Each message has a random id, its *mark*, and a time in microseconds. In JSON, both have this number of digits, and
+/// that is how the test recognises them.
 const DIGITS: usize = 16;
 
-/// Maps the marks and times in the recorded steps to those of this run. They depend on the position in
-/// the log, so they differ between the two languages.
+/// Maps the marks and times in `messages.json` to those of this run.
+///
+/// That file records a series of *steps*: calls and queries, with their expected results. Marks and times depend on the
+/// position in the log, so they differ between the two languages. They must be translated before a comparison.
 #[derive(Default)]
 struct Translation(BTreeMap<String, String>);
 

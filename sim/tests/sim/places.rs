@@ -1,4 +1,7 @@
 //! A partition knows its place in the service from `init` on, and generates only keys that it owns.
+//!
+//! A service divides its keys among several clusters, its *partitions*. The *place* says which one a cluster is, such
+//! as `club 1 of 2`.
 
 use std::time::Duration;
 
@@ -68,12 +71,14 @@ fn become_partition(sim: &mut Sim<Club>) -> Result<Vec<u8>, Failure> {
 #[test]
 fn init_knows_the_place_and_gets_only_its_own_argument() {
     for argument in ["", "later"] {
+        // A service with three partitions. The seed of the simulation is 0.
         let mut services = Services::new(0);
         let club = services.add("club", 3, || start(argument));
         let is_empty = |number| services.partition(&club, number).opened().unwrap().is_empty();
         assert_eq!((1..=3).all(is_empty), argument == "later");
         services.advance(Duration::from_secs(2));
         for number in 1..=3 {
+            // Each partition has opened exactly its own names.
             let own = NAMES.into_iter().filter(|name| partition_of(name, 3) == number);
             assert_eq!(services.partition(&club, number).opened().unwrap(), Vec::from_iter(own));
         }

@@ -1,4 +1,4 @@
-//! Runs the scripts of the modules that ship with Quorate.
+//! Runs the test script (`behaviour.jsonl`) of each module that ships with Quorate, with its prebuilt WebAssembly file.
 
 #![cfg(feature = "wasm")]
 use std::fs;
@@ -29,12 +29,14 @@ fn run(builder: Builder, code: &[u8], script: &str) -> Result<ScriptReport, Box<
 fn shipped_modules_pass_their_scripts() {
     for module in ["counter", "kv", "probe", "work-queue"] {
         let code = shipped(module);
-        let beside = Sim::builder().beside(code.clone());
-        let report = run(beside, &code, &script_of(module)).unwrap_or_else(|error| {
+        // The simulator runs each operation twice, and compares the results. `beside` sets the code for the second run.
+        let builder = Sim::builder().beside(code.clone());
+        let report = run(builder, &code, &script_of(module)).unwrap_or_else(|error| {
             panic!("{module}: {error}");
         });
         assert!(report.calls >= 20, "{module}: {report:?}");
     }
+    // The code for the second run must be a build of the same module.
     let beside_another = Sim::builder().beside(shipped("kv")).code(&shipped("counter"));
     assert!(beside_another.is_err(), "their manifests differ");
 }
@@ -44,17 +46,21 @@ fn shipped_modules_pass_their_scripts() {
 #[test]
 #[ignore = "soak"]
 fn work_queue_hands_out_the_largest_jobs_within_the_limits_of_an_operation() {
+    // About 128 000 bytes of JSON, in which each character takes six.
     let payload = "\\u0000".repeat(128_000 / 6);
+    // {"command":{"by":"client","payload":{"json":{"submit":{"capability":"a=b","payload":"..."}}}}}
     let submit = format!(
         "{{\"command\":{{\"by\":\"client\",\"payload\":{{\"json\":{{\"submit\":\
          {{\"capability\":\"a=b\",\"payload\":\"{payload}\"}}}}}}}}}}\n"
     );
+    // {"session":{"name":"...","capabilities":{"a":"b","work-slots":"32"}}}
     let worker = |name| {
         format!(
             "{{\"session\":{{\"name\":\"{name}\",\"capabilities\":\
              {{\"a\":\"b\",\"work-slots\":\"32\"}}}}}}\n"
         )
     };
+    // A client submits 32 jobs, two workers connect, and the session of the first one expires (reason 1).
     let script = format!(
         "{{\"session\":{{\"name\":\"client\"}}}}\n{}{}{}{{\"end\":{{\"name\":\"first\",\"reason\":1}}}}\n\
          {{\"query\":{{\"payload\":{{\"json\":\"totals\"}}}}}}\n",

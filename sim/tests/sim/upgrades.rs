@@ -1,11 +1,15 @@
-//! Upgrades of native modules, and snapshots.
+//! Tests upgrades and snapshots in the simulator, with modules that run as native code.
+//!
+//! Most tests start with the module in `probe.rs`, which has state version 1 and stores a note. Its later versions are
+//! defined here, and append to the note when they migrate.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{NotActivated, Sim, StartError};
 
 use crate::probe::{Command, NOTE, Probe, REFUSED};
 
-/// Defines a later version of the probe, which only migrates.
+/// Defines a later version of the probe, which only migrates. `$version` is its state version. `from` and `down` list
+/// the state versions from which and down to which it can migrate. The closure is the body of its `migrate`.
 macro_rules! version {
     ($name:ident, $version:literal, from: $from:expr, down: $down:expr,
      |$cx:ident, $argument:ident| $migrate:expr) => {
@@ -65,7 +69,8 @@ version!(Panics, 2, from: &[1], down: &[], |cx, _argument| {
 });
 version!(FromNowhere, 3, from: &[], down: &[], |_cx, _argument| Ok(()));
 
-fn noted() -> Sim<Probe> {
+/// Starts the probe with one session and the note "first".
+fn probe_with_note() -> Sim<Probe> {
     let mut sim = Sim::native::<Probe>();
     let session = sim.session(&[]);
     sim.call(session, Command::Note("first".into())).unwrap();
@@ -74,7 +79,7 @@ fn noted() -> Sim<Probe> {
 
 #[test]
 fn data_is_migrated_to_the_next_version_and_back() {
-    let sim = noted();
+    let sim = probe_with_note();
     let session = sim.sessions()[0];
     let mut sim = sim.upgrade_to::<Two>(b"hand").unwrap();
     assert_eq!(sim.query(()).unwrap(), "first, migrated by hand");
@@ -88,7 +93,7 @@ fn data_is_migrated_to_the_next_version_and_back() {
 
 #[test]
 fn failed_migration_names_the_reason_and_changes_nothing() {
-    let mut sim = noted();
+    let mut sim = probe_with_note();
     let state = sim.state();
     let snapshot = sim.machine().snapshot().unwrap();
 
@@ -122,7 +127,7 @@ fn failed_migration_names_the_reason_and_changes_nothing() {
 
 #[test]
 fn failed_migration_to_an_older_version_changes_nothing() {
-    let sim = noted();
+    let sim = probe_with_note();
     let session = sim.sessions()[0];
     let sim = sim.upgrade_to::<Two>(b"hand").unwrap();
     let state = sim.state();
@@ -150,10 +155,10 @@ fn failed_migration_to_an_older_version_changes_nothing() {
 
 #[test]
 fn simulation_continues_from_a_snapshot() {
-    let mut sim = noted();
+    let mut sim = probe_with_note();
     let session = sim.sessions()[0];
     sim.call(session, Command::Timer("t".into(), 60)).unwrap();
-    let again = sim.call(session, Command::Random);
+    let last_response = sim.call(session, Command::Random);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("state.snapshot");
     std::fs::write(&file, sim.machine().snapshot().unwrap()).unwrap();
@@ -163,14 +168,16 @@ fn simulation_continues_from_a_snapshot() {
     assert_eq!(restored.time(), sim.time());
     assert_eq!(restored.sessions(), [session]);
     assert_eq!(restored.requests(session), ["welcome"]);
-    // The client reconnects, and continues with the next command id.
-    assert_ne!(restored.call(session, Command::Random), again);
+    // The client reconnects, and continues with the next command id. So it does not get the stored response.
+    assert_ne!(restored.call(session, Command::Random), last_response);
     restored.advance(std::time::Duration::from_secs(61));
     assert_eq!(restored.state().len(), sim.state().len() + 1, "the timer fired");
+    // A new session does not reuse the id of a restored one.
     let other = restored.session(&[]);
     assert_ne!(other, session);
 
     let mut bytes = std::fs::read(&file).unwrap();
+    // A flipped bit is noticed near the start, in the middle and at the end.
     for at in [40, bytes.len() / 2, bytes.len() - 1] {
         bytes[at] ^= 1;
         std::fs::write(&file, &bytes).unwrap();
@@ -205,7 +212,7 @@ struct Price {
 const PRICES: Map<String, u64> = Map::new("prices");
 const NEW_PRICES: Map<String, Price> = Map::new("prices");
 
-/// Defines a module that keeps prices in a collection.
+/// Defines a module that declares the collection `$prices`. Its command always writes a price of the old type.
 macro_rules! shop {
     ($name:ident, $prices:ident) => {
         struct $name;
@@ -234,6 +241,7 @@ macro_rules! shop {
 }
 
 shop!(Shop, PRICES);
+// Its author has changed the type of the prices, but forgotten to raise the state version.
 shop!(ForgottenVersion, NEW_PRICES);
 
 #[test]

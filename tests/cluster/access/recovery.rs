@@ -1,6 +1,8 @@
 //! Tests the replicated list of clients when nodes fail, lose their data, are restored, or run an older release.
 //!
-//! The setup and most helpers are in `access.rs`.
+//! The setup and most helpers are in `access.rs`. *The list* is the one that `quorate access` changes. *The file* is
+//! a node's own file `clients`. The number in `assert_fails` is the exit code: 1 if the cluster refuses a change, and 5
+//! if a node has not confirmed it.
 
 use std::fs;
 
@@ -31,7 +33,7 @@ async fn restart(cluster: &mut Cluster, node: NodeId, change: impl FnOnce(&Clust
     cluster.stop_node(node).await.unwrap();
     change(cluster);
     cluster.restart_node(node).unwrap();
-    // The operator of the tests may be revoked, so `/readyz` is no help.
+    // `wait_until_ready` asks as the operator `admin`, whom the test may have revoked.
     first_verdict(cluster, node, "keys/billing").await;
 }
 
@@ -94,6 +96,7 @@ async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
     let revoked_at = cluster.status(leader).await.unwrap().applied_index;
     let shop = client(&cluster, "shop").connect().await.unwrap();
     let value = "x".repeat(8 << 10);
+    // The admin API answers 410 for an entry that is purged.
     wait_until("the revocation is purged from the log", async || {
         for _ in 0..200 {
             shop.call_bytes(kv::set("a", &value)).await.unwrap();
@@ -138,7 +141,7 @@ async fn file_only_lets_an_operator_back_in() {
     let node = NodeId(1);
     let config = cluster.folder().join("node-1.toml");
 
-    // The only administrator left is one whose keys are then considered lost.
+    // Make `lost` the only administrator, and pretend that its keys are then lost.
     succeeded(run(&cluster, "access add lost --operator --ca keys"));
     succeeded(run_as(&cluster, "keys/lost", "access revoke admin"));
     assert_fails(&run(&cluster, "access list"), 1, &["not-allowed"]);
@@ -172,9 +175,6 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     succeeded(run(&cluster, "access add vault --backup --ca keys"));
     let mut backup = command(&cluster, "keys/vault", "backup run --to archive");
     let (backup, _output) = Process::with_output(&mut backup);
-    let is_archived = |cluster: &Cluster| {
-        run(cluster, "backup history --from archive values a").stdout.contains(&b'\n')
-    };
     wait_until("the archive has a snapshot", async || {
         run(&cluster, "backup verify --from archive").status.success()
     })
@@ -182,9 +182,13 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     succeeded(run(&cluster, "access add shop --out shop"));
     succeeded(run(&cluster, "access revoke billing"));
     succeeded(run(&cluster, "call set key=a value=1"));
-    wait_until("the archive has the command", async || is_archived(&cluster)).await;
+    // Once the archive has a history of the key `a`, it also has the changes of the list before that command.
+    let is_archived =
+        async || run(&cluster, "backup history --from archive values a").stdout.contains(&b'\n');
+    wait_until("the archive has the command", is_archived).await;
     drop(backup);
     succeeded(run(&cluster, "snapshot save saved"));
+    // Neither copy has this revocation, so a restore that keeps the list admits shop again.
     succeeded(run(&cluster, "access revoke shop"));
 
     // A node with different identities drops the list, unless the operator asks to keep it.
@@ -212,6 +216,7 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
             assert_admitted(&cluster, &[node], "shop", is_kept).await;
             assert_admitted(&cluster, &[node], "keys/billing", !is_kept).await;
             cluster.wait_until_ready(node).await.unwrap();
+            // The restored list can still be changed.
             succeeded(run(&cluster, "access revoke viewer"));
         }
     }
@@ -227,7 +232,10 @@ async fn repaired_cluster_keeps_the_list() {
         cluster.kill_node(NodeId(lost)).unwrap();
     }
     let repair = "repair quorum --config node-1.toml --yes";
-    restart(&mut cluster, NodeId(1), |cluster| drop(succeeded(run(cluster, repair)))).await;
+    restart(&mut cluster, NodeId(1), |cluster| {
+        succeeded(run(cluster, repair));
+    })
+    .await;
     assert_admitted(&cluster, &[NodeId(1)], "shop", true).await;
     assert_admitted(&cluster, &[NodeId(1)], "keys/billing", false).await;
 }
@@ -247,23 +255,24 @@ async fn node_of_the_last_release_is_named() {
         command.env("QUORATE_IDENTITY", "keys/admin").output().unwrap()
     };
 
-    // The new CLI names a leader of the old release.
+    // A leader of the old release cannot make the change, and the new CLI reports its address.
     let revoke = "access revoke billing --timeout 60s";
     let leader = cluster.wait_for_leader().await.unwrap();
     let address = cluster.admin_address(leader).to_string();
     assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", &address]);
 
-    // Upgrade one node after another. As long as one is old, even a new leader refuses the change.
+    // Upgrade one node after another.
     for node in cluster.ids() {
         cluster.stop_node(node).await.unwrap();
         cluster.set_binary(node, &new);
         cluster.restart_node(node).unwrap();
         cluster.wait_until_ready(node).await.unwrap();
+        // Only node 3 is old now. Even a leader of the new release refuses the change.
         if node == NodeId(2) {
             let leads = async || run_new(&cluster, "cluster lead 1").status.success().then_some(());
             wait_for("node 1 leads", leads).await.unwrap();
             assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", "node 3 has an older"]);
-            // Both releases hash the file in the same way.
+            // Nodes whose files have different hashes are unhealthy. So this shows that both releases hash alike.
             wait_until("healthy", async || run_new(&cluster, "cluster status").status.success())
                 .await;
         }

@@ -1,4 +1,6 @@
-//! `quorate data` and `quorate snapshot inspect`.
+//! Tests `quorate data` and `quorate snapshot inspect`, with the module kv. Its only collection is `values`.
+//!
+//! `assert_fails` takes the exit code and the name of the error.
 
 use std::process::Stdio;
 
@@ -23,6 +25,7 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
     shell(&cluster, &folder, "quorate snapshot save today.snapshot; gzip -k today.snapshot");
     let file = folder.path().join("today.snapshot").display().to_string();
 
+    // The cluster and the snapshot give the same output.
     for source in [&[][..], &["--snapshot", &file]] {
         let data = |arguments: &[&str]| run(&cluster, &[&["data"], arguments, source].concat());
         assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
@@ -52,12 +55,14 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
         assert_eq!(stdout(&data(&["list", "values", "--prefix", "x"])), "no such keys\n");
     }
 
+    // A closed pipe, as with `| head`, is not an error.
     let mut export = command(&cluster, &["data", "export"]);
     let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(export.stdout.take());
     let closed = export.wait_with_output().unwrap();
     assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
 
+    // The examples in the help work, and the admin API refuses invalid parameters.
     for verb in [["data", "list"], ["data", "get"], ["data", "export"], ["snapshot", "inspect"]] {
         examples(&cluster, &verb).iter().for_each(|example| shell(&cluster, &folder, example));
     }

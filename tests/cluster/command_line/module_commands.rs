@@ -1,4 +1,8 @@
-//! `quorate module` and other commands, as their help shows them.
+//! Tests the examples in the help of `quorate module`, `limits` and `snapshot save`, and the logs and progress that
+//! `quorate module` prints.
+//!
+//! The clusters start with version 1 of tally, a small module that counts names. `Tally::new(3, 2)` is its version
+//! 3.0.0, with state version 2.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -24,6 +28,7 @@ const EXAMPLE_HASH: &str = "3f2a09c1";
 async fn examples_in_the_help_of_module_commands_work() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
+    // Create the files that the examples name.
     let folder = TempDir::new().unwrap();
     let target = folder.path().join("target");
     fs::create_dir(&target).unwrap();
@@ -54,6 +59,7 @@ async fn examples_in_the_help_of_module_commands_work() {
         }
     };
     let all = |_: &str| true;
+    // A reinstallation replaces tally with a different module, so that example comes after the rollback.
     try_examples(&["module", "deploy"], |example| !example.contains("reinstall"));
     for verb in ["list", "show", "logs", "rollback"] {
         try_examples(&["module", verb], all);
@@ -91,6 +97,7 @@ async fn log_lines_are_selected_by_node_and_age() {
     client.call_bytes(b"a".to_vec()).await.unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
     json(&cluster, &["module", "deploy", &two]);
+    // The migration has logged a line on each node.
     let all = log_lines(&cluster, &[]);
     let nodes: Vec<&str> = all.iter().map(|line| line["node"].as_str().unwrap()).collect();
     for node in ["1", "2", "3"] {
@@ -106,7 +113,7 @@ async fn log_lines_are_selected_by_node_and_age() {
     client.close().await.unwrap();
 }
 
-/// Opens a pseudo-terminal. Returns the end for programs and the end for reading their output.
+/// Opens a pseudo-terminal. Returns the end that a program writes to, and the end from which the test reads.
 fn terminal() -> (File, File) {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&master).unwrap();
@@ -124,24 +131,26 @@ fn terminal() -> (File, File) {
 async fn progress_of_a_deployment_is_shown_only_on_a_terminal() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
-    let (written, mut read) = terminal();
+    let (program_end, mut test_end) = terminal();
     let reading = std::thread::spawn(move || {
         let mut shown = Vec::new();
         // Reading ends with an error once all programs have closed the terminal.
-        let _ = read.read_to_end(&mut shown);
+        let _ = test_end.read_to_end(&mut shown);
         String::from_utf8_lossy(&shown).into_owned()
     });
     let two = files.write("two.wasm", &Tally::second().wasm());
     let mut deploy = cluster.quorate_command(&["module", "deploy", &two]);
     let deployed =
-        deploy.env("TERM", "xterm").stdin(Stdio::null()).stderr(written).output().unwrap();
-    // The command also keeps the terminal open.
+        deploy.env("TERM", "xterm").stdin(Stdio::null()).stderr(program_end).output().unwrap();
+    // `deploy` still owns the program's end of the terminal. Close it, so that the reading ends.
     drop(deploy);
     assert!(deployed.status.success(), "{deployed:?}");
     let shown = reading.join().unwrap();
     assert!(shown.contains("waiting for the nodes to compile it"), "{shown:?}");
     let printed = String::from_utf8(deployed.stdout).unwrap();
     assert!(!printed.contains("waiting"), "{printed}");
+
+    // Without a terminal, no progress is shown.
     let three = files.write("three.wasm", &Tally::new(3, 2).wasm());
     let silent = run(&cluster, &["module", "deploy", &three]);
     assert!(silent.status.success(), "{silent:?}");

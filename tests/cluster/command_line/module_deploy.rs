@@ -1,4 +1,10 @@
-//! Modules that are deployed and rolled back from the command line.
+//! Tests `quorate module deploy` and `quorate module rollback` on three nodes.
+//!
+//! The module is tally. Its command is a name, and its response is the module's version and the count of that name.
+//! `Tally::new(9, 1)` is version 9 with state version 1, and `Tally::second()` can migrate from and to state version 1.
+//!
+//! The number in `assert_fails` is the exit code: 1 if the cluster refuses, 2 for wrong usage, and 6 if the module is
+//! rejected.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -53,7 +59,7 @@ impl LogFollower {
     }
 }
 
-/// A temporary folder for modules and other files.
+/// A temporary directory for modules and other files.
 pub(crate) struct Files(TempDir);
 
 impl Files {
@@ -78,25 +84,37 @@ pub(crate) async fn tally_cluster(files: &Files) -> Cluster {
     Cluster::start_with(settings).await.unwrap()
 }
 
-fn index(outcome: &Value) -> u64 {
+/// Returns the log index of an activation, from the JSON that the CLI has printed.
+fn activation_index(outcome: &Value) -> u64 {
     outcome["index"].as_str().unwrap().parse().unwrap()
 }
 
-/// Log index, module version and count of a response.
-type Answer = (u64, u8, u64);
+/// A response of the module tally.
+struct Response {
+    /// The log index of the command.
+    index: u64,
+    /// The version of the module that has run the command.
+    version: u8,
+    /// How often the module has counted the name.
+    count: u64,
+}
 
-/// Counts a name of its own until `stop`.
-async fn count(client: Client, number: usize, mut stop: watch::Receiver<bool>) -> Vec<Answer> {
-    let mut answers = Vec::new();
+/// Sends the command `session-NUMBER` until `stop`, and returns all responses.
+async fn count_until(
+    client: Client,
+    number: usize,
+    mut stop: watch::Receiver<bool>,
+) -> Vec<Response> {
+    let mut responses = Vec::new();
     let name = format!("session-{number}").into_bytes();
     while !*stop.borrow_and_update() {
         let applied = client.call_bytes(name.clone()).await.unwrap();
         let (version, count) = applied.response.split_first().unwrap();
         let count = u64::from_le_bytes(count.try_into().unwrap());
-        answers.push((applied.commit_index.get(), *version, count));
+        responses.push(Response { index: applied.commit_index.get(), version: *version, count });
     }
     client.close().await.unwrap();
-    answers
+    responses
 }
 
 /// Each command must take effect once. The version that was active at its log index must answer it.
@@ -108,11 +126,12 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let connecting = (0..SESSIONS).map(|_| client(cluster.endpoints()).connect());
     let clients = join_all(connecting).await;
     let (stop, stopped) = watch::channel(false);
-    let counting = (0..)
-        .zip(clients)
-        .map(|(number, client)| tokio::spawn(count(client.unwrap(), number, stopped.clone())));
+    let counting = (0..).zip(clients).map(|(number, client)| {
+        tokio::spawn(count_until(client.unwrap(), number, stopped.clone()))
+    });
     let counting: Vec<_> = counting.collect();
     let cluster_ref = &cluster;
+    // Waits for 20 more log entries, and then runs the CLI.
     let under_load = async |arguments: &[&str]| {
         let before = cluster_ref.hashes().await.unwrap()[0].1.index;
         wait_for("commands are applied", async || {
@@ -124,7 +143,7 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
         tokio::task::block_in_place(|| json(cluster_ref, arguments))
     };
     let second = files.write("two.wasm", &Tally::second().wasm());
-    // All responses contain the version, so they differ, and `--dry-run` would fail.
+    // Each response has the version, so the two modules respond differently. That fails `--dry-run`, but not `--plan`.
     let report = under_load(&["module", "deploy", &second, "--plan"]).await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
@@ -140,12 +159,13 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     under_load(&["module", "list"]).await;
     stop.send_replace(true);
 
-    let (up, down, up_again) = (index(&deployed), index(&rolled_back), index(&again));
+    // Version 2 was active from the log index `up` to `down`, and from `up_again` on.
+    let [up, down, up_again] = [&deployed, &rolled_back, &again].map(activation_index);
     assert!(up < down && down < up_again);
+    // `versions[n]` is the number of responses from version n. There is no version 0.
     let mut versions = [0; 3];
-    for answers in join_all(counting).await {
-        let answers = answers.unwrap();
-        for (position, (index, version, count)) in (1..).zip(answers) {
+    for responses in join_all(counting).await {
+        for (position, Response { index, version, count }) in (1..).zip(responses.unwrap()) {
             assert_eq!(count, position, "each command counts once");
             let expected = if (up..down).contains(&index) || index >= up_again { 2 } else { 1 };
             assert_eq!(version, expected, "at {index}, of {up}, {down}, {up_again}");
@@ -154,10 +174,12 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     }
     assert!(versions[1] > 0 && versions[2] > 0, "{versions:?}");
     cluster.equal_hash().await.unwrap();
+
+    // The metrics show the calls and the three activations.
     let leader = cluster.wait_for_leader().await.unwrap();
     let metrics = cluster.get(leader, "/metrics").await.unwrap().1;
-    let counted = r#"quorate_module_activations_total{outcome="activated"}"#;
-    assert!(metrics.contains(counted), "{metrics}");
+    let activations = r#"quorate_module_activations_total{outcome="activated"}"#;
+    assert!(metrics.contains(activations), "{metrics}");
     let calls = sum(&metrics, "quorate_module_calls_total");
     assert!(calls >= f64::from(versions[1] + versions[2]), "{metrics}");
     assert!(sum(&metrics, "quorate_module_fuel_consumed_total") > calls);
@@ -192,8 +214,10 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     client.call_bytes(b"a".to_vec()).await.unwrap();
     let failing = Tally { migrate: PANICS, ..Tally::second() };
     let failing = files.write("failing.wasm", &failing.wasm());
-    let mut follower = LogFollower::start(&cluster, &files);
+    let mut log_follower = LogFollower::start(&cluster, &files);
     let panic = "panicked at src/tally.rs:17: it does not fit";
+
+    // The dry run and the deployment both show the panic.
     let planned = run(&cluster, &["module", "deploy", &failing, "--dry-run"]);
     let errors = assert_fails(&planned, 6, "module-migration-failed");
     assert!(errors.contains(panic), "{errors}");
@@ -201,6 +225,8 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     let errors = assert_fails(&deployed, 1, "module-migration-failed");
     assert!(errors.contains(panic), "{errors}");
     cluster.equal_hash().await.unwrap();
+
+    // So do the description of the refused module, and the logs of all nodes.
     let list = json(&cluster, &["module", "list"]);
     assert_eq!(list["refused"].as_array().unwrap().len(), 1, "{list}");
     let hash = list["refused"][0]["hash"].as_str().unwrap();
@@ -219,8 +245,10 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     assert!(logs.contains(trapped), "{logs}");
     // The trace has the names of functions.
     assert!(logs.contains("\n    migrate\n"), "{logs}");
-    follower.wait_for_line(panic).await;
-    follower.stop();
+    log_follower.wait_for_line(panic).await;
+    log_follower.stop();
+
+    // Version 1 is still active.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response[0], 1);
     client.close().await.unwrap();
@@ -233,6 +261,8 @@ async fn refused_deployment_tells_the_reason() {
     let mut cluster = tally_cluster(&files).await;
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(b"a".to_vec()).await.unwrap();
+
+    // The file is not a module, does not exist, or is already active.
     let text = files.write("text.wasm", b"(module)");
     let refused = run(&cluster, &["module", "deploy", &text]);
     assert_fails(&refused, 6, "module-rejected");
@@ -241,16 +271,19 @@ async fn refused_deployment_tells_the_reason() {
     let one = files.write("one.wasm", &Tally::new(1, 1).wasm());
     let already = json(&cluster, &["module", "deploy", &one]);
     assert_eq!(already["outcome"], json!("already-active"));
+
+    // A module with a different name needs a reinstall, which needs `--yes`.
     let other = Tally { name: "other", ..Tally::new(9, 1) };
     let other = files.write("other.wasm", &other.wasm());
     let refused = run(&cluster, &["module", "deploy", &other]);
     let errors = assert_fails(&refused, 1, "module-name");
     assert!(errors.contains("--mode reinstall"), "{errors}");
-    let unasked = run(&cluster, &["module", "deploy", &other, "--mode", "reinstall"]);
-    assert_fails(&unasked, 2, "invalid-input");
+    let unconfirmed = run(&cluster, &["module", "deploy", &other, "--mode", "reinstall"]);
+    assert_fails(&unconfirmed, 2, "invalid-input");
     let nothing_before = run(&cluster, &["module", "rollback"]);
     assert_fails(&nothing_before, 1, "module-unknown");
-    // The module does not fit the mode.
+
+    // The module does not fit the mode, or cannot migrate from the current state version.
     let second = files.write("second.wasm", &Tally::second().wasm());
     let install = ["module", "deploy", &second, "--mode", "install"];
     assert_fails(&run(&cluster, &install), 1, "module-not-empty");
@@ -260,7 +293,8 @@ async fn refused_deployment_tells_the_reason() {
     let skipping = files.write("skipping.wasm", &skipping.wasm());
     let planned = ["module", "deploy", &skipping, "--dry-run"];
     assert_fails(&run(&cluster, &planned), 6, "module-state-version");
-    // One node does not run.
+
+    // While a node is down, a deployment needs `--force`.
     let follower = cluster.follower().await.unwrap();
     cluster.kill_node(follower).unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
@@ -275,6 +309,8 @@ async fn refused_deployment_tells_the_reason() {
     cluster.restart_node(follower).unwrap();
     cluster.wait_until_ready(follower).await.unwrap();
     cluster.equal_hash().await.unwrap();
+
+    // A confirmed reinstall succeeds.
     let reinstalled = json(&cluster, &["module", "deploy", &other, "--mode", "reinstall", "--yes"]);
     assert_eq!(reinstalled["name"], json!("other"));
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
@@ -287,13 +323,15 @@ async fn refused_deployment_tells_the_reason() {
 async fn migration_and_its_dry_run_get_the_argument() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
-    // The migration traps unless its argument begins with `x`.
+    // The migration traps unless its argument begins with `x` (0x78). The input is at address 65536, and has a header
+    // of 62 bytes and two state versions of 4 bytes each before the argument.
     let picky = Tally {
         migrate: "(if (i32.ne (i32.load8_u (i32.const 65606)) (i32.const 0x78)) \
                   (then (unreachable)))",
         ..Tally::second()
     };
     let picky = files.write("picky.wasm", &picky.wasm());
+    // `--argument @FILE` reads the argument from a file.
     let argument = format!("@{}", files.write("argument", b"x"));
     let failed = run(&cluster, &["module", "deploy", &picky, "--dry-run"]);
     assert_fails(&failed, 6, "module-migration-failed");
@@ -301,6 +339,7 @@ async fn migration_and_its_dry_run_get_the_argument() {
     assert_fails(&failed, 6, "module-migration-failed");
     let planned = json(&cluster, &["module", "deploy", &picky, "--argument", "x", "--dry-run"]);
     assert_eq!(planned["migration"]["outcome"], json!("success"));
+    // An argument has at most 64 KiB.
     let longest = format!("@{}", files.write("longest", &[0x78; 64 << 10]));
     let planned =
         json(&cluster, &["module", "deploy", &picky, "--argument", &longest, "--dry-run"]);
@@ -313,8 +352,8 @@ async fn migration_and_its_dry_run_get_the_argument() {
     assert_eq!(rolled_back["version"], json!("1.0.0"));
     let long = files.write("long", &[0x78; (64 << 10) + 1]);
     let long = format!("@{long}");
-    let long = ["module", "deploy", &picky, "--argument", &long];
-    assert_fails(&run(&cluster, &long), 2, "invalid-input");
+    let too_long = ["module", "deploy", &picky, "--argument", &long];
+    assert_fails(&run(&cluster, &too_long), 2, "invalid-input");
     let absent = ["module", "deploy", &picky, "--argument", "@/nowhere/x"];
     assert_fails(&run(&cluster, &absent), 2, "invalid-input");
 }

@@ -1,4 +1,6 @@
-//! `quorate session`, and commands with the option `--session`.
+//! Tests `quorate session`, and commands with the options `--session` and `--stale`. The module is kv.
+//!
+//! The exit code is 1 if the cluster refuses a command, 2 for wrong usage, and 3 if no node serves it.
 
 use std::fs;
 
@@ -41,7 +43,7 @@ async fn session_is_listed_shown_and_closed() {
     assert_fails(&run(&cluster, &["session", "close", &id]), 2, "invalid-input");
     client.call_bytes(kv::set("a", "2")).await.unwrap();
 
-    // The command follows the leader that a follower names.
+    // The CLI knows only a follower, which tells it the leader.
     let follower = cluster.follower().await.unwrap();
     let follower = cluster.endpoint(follower);
     let close = ["session", "close", &id, "--yes", "--endpoints", &follower];
@@ -95,10 +97,11 @@ async fn script_uses_one_session_for_several_commands() {
     let change = SET.replace('1', "2");
     stdout(&run(&cluster, &["call", &change]));
     let shown = json(&cluster, &["session", "show", id]);
-    // One request for the first value, and one for the change.
+    // The module has sent the session two requests: one with the first value, and one with the change.
     assert_eq!(shown["pending-requests"], json!(2));
     assert_eq!(json(&cluster, &["session", "list"])["sessions"].as_array().unwrap().len(), 1);
 
+    // A wrong secret is refused, and the error shows neither secret.
     let wrong = format!("{id}:{}", "00".repeat(31) + "01");
     let refused = run_in_session(&["call", SET], &wrong);
     assert_fails(&refused, 1, "session-ended");

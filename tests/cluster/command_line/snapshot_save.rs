@@ -1,4 +1,7 @@
-//! `quorate snapshot save`, and a module that is tried with the snapshot.
+//! Tests `quorate snapshot save`, and `quorate module run --snapshot`, which tries a module on the saved data.
+//!
+//! The module is tally, which counts the names that it gets as commands. `counted(2, 3)` is the response of its version
+//! 2 for a count of 3. The exit code 2 means wrong usage.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,6 +22,7 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     for name in ["a", "a", "b"] {
         client.call_bytes(name.as_bytes().to_vec()).await.unwrap();
     }
+    // An existing file is replaced only with `--yes`.
     let file = files.write("old.snapshot", b"something else");
     let unconfirmed = run(&cluster, &["snapshot", "save", &file]);
     assert_fails(&unconfirmed, 2, "invalid-input");
@@ -28,12 +32,15 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     assert!(index <= applied.index && index > 0, "{saved}");
     let length = fs::metadata(&file).unwrap().len();
     assert_eq!(saved["bytes"], json!(length));
-    // No temporary file remains, whether the command succeeds or fails.
+
+    // A directory is refused as the target. `Files::write` only serves to get a path for this directory.
     let folder = files.write("folder", b"");
     fs::remove_file(&folder).unwrap();
     fs::create_dir(&folder).unwrap();
     let refused = run(&cluster, &["snapshot", "save", &folder, "--yes"]);
     assert_fails(&refused, 2, "invalid-input");
+
+    // Saving into the directory leaves only the snapshot there, and no temporary file.
     let inside = format!("{folder}/again.snapshot");
     let again = json(&cluster, &["snapshot", "save", &inside]);
     assert_eq!(again["bytes"], json!(fs::metadata(&inside).unwrap().len()));
@@ -42,7 +49,7 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     let mode = fs::metadata(&inside).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
-    // Version 2 continues with the counts of the cluster.
+    // Version 2 continues with the counts of the cluster. The payload `61` is the name `a`.
     let script = format!(
         "{}\n{}\n",
         json!({ "session": { "name": "s" } }),
@@ -59,6 +66,7 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     let errors = String::from_utf8_lossy(&tried.stderr);
     assert!(tried.status.success(), "{errors}");
 
+    // A damaged snapshot is refused.
     let mut bytes = fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -1,6 +1,7 @@
 //! Tests `quorate work`, which takes jobs from the module `work-queue` and runs a shell command for each.
 //!
 //! Most tests use three nodes, and the command [`GATED`], which lets the test decide when a job finishes.
+//! The last argument of `submit` is the job's *lease*: the seconds that a worker has for it, unless it renews them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,6 +17,15 @@ use crate::clients::client;
 use crate::work_queue::{call, job, start, submit, totals};
 
 const CAPABILITY: [&str; 2] = ["--capability", "data-processor=v1.0"];
+
+/// A command that creates a file in `started`, waits for the file `go`, and returns its input in
+/// capitals. It also ends when the test deletes its directory.
+const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
+                     while [ -d started ] && [ ! -e go ]; do sleep 0.05; done; tr a-z A-Z";
+
+/// The exit codes after SIGINT and SIGTERM: 128 plus the number of the signal.
+const INTERRUPTED: i32 = 130;
+const TERMINATED: i32 = 143;
 
 /// Starts a worker with its output in `folder/NAME.out` and `folder/NAME.err`.
 fn start_worker(cluster: &Cluster, folder: &Path, name: &str, arguments: &[&str]) -> Process {
@@ -33,7 +43,7 @@ async fn ended(worker: &mut Process) -> ExitStatus {
 /// Sends SIGTERM, and checks that the worker ends with the exit code for that signal.
 async fn terminate(worker: &mut Process) {
     worker.signal(Signal::TERM);
-    assert_eq!(ended(worker).await.code(), Some(143));
+    assert_eq!(ended(worker).await.code(), Some(TERMINATED));
 }
 
 /// Returns a cluster, the directory of its workers, and a client that submits jobs.
@@ -51,7 +61,7 @@ async fn wait_until_done(submitter: &Client, jobs: u64) {
 }
 
 /// Waits until [`GATED`] has started `count` times. Returns the names of its files, which are `JOB.ATTEMPT`.
-async fn wait_for_files(folder: &Path, count: usize) -> Vec<String> {
+async fn wait_for_starts(folder: &Path, count: usize) -> Vec<String> {
     wait_for("the commands start", async || {
         let names = fs::read_dir(folder.join("started")).unwrap();
         let names: Vec<String> =
@@ -67,11 +77,6 @@ fn printed(folder: &Path, name: &str) -> Vec<Value> {
     let text = fs::read_to_string(folder.join(format!("{name}.out"))).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
-
-/// A command that creates a file in `started`, waits for the file `go`, and returns its input in
-/// capitals. It also ends when the test deletes its directory.
-const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
-                     while [ -d started ] && [ ! -e go ]; do sleep 0.05; done; tr a-z A-Z";
 
 #[tokio::test]
 #[ignore = "soak"]
@@ -91,7 +96,7 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     }
 
     // When all workers are busy, kill worker 0 and the leader. Then let the jobs finish.
-    wait_for_files(folder.path(), 6).await;
+    wait_for_starts(folder.path(), 6).await;
     workers[0].signal(Signal::KILL);
     ended(&mut workers[0]).await;
     let leader = cluster.wait_for_leader().await.unwrap();
@@ -105,7 +110,9 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     for n in 1..=JOBS {
         let job = job(&submitter, n).await;
         assert_eq!(job["result"], format!("PAYLOAD {n}"));
-        repeated += u64::from(job["attempt"] != 1);
+        if job["attempt"] != 1 {
+            repeated += 1;
+        }
     }
     // Only the jobs of the killed worker were repeated.
     assert_eq!(repeated, 2);
@@ -137,9 +144,9 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
 
     // The interrupted worker gives its job back at once, without waiting for its session to expire.
     let mut worker = start_worker(&cluster, folder.path(), "first", &options);
-    assert_eq!(wait_for_files(folder.path(), 1).await, ["1.1"]);
+    assert_eq!(wait_for_starts(folder.path(), 1).await, ["1.1"]);
     worker.signal(Signal::INT);
-    assert_eq!(ended(&mut worker).await.code(), Some(130));
+    assert_eq!(ended(&mut worker).await.code(), Some(INTERRUPTED));
     let waiting = job(&submitter, id).await;
     assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
 
@@ -160,14 +167,14 @@ async fn paused_worker_continues_with_a_new_session() {
     let id = submit(&submitter, "a", 600).await;
     let options = ["--exec", GATED, "--session-timeout", "2s"];
     let mut worker = start_worker(&cluster, folder.path(), "w", &options);
-    wait_for_files(folder.path(), 1).await;
+    wait_for_starts(folder.path(), 1).await;
 
     // Pause the worker until its session expires. Afterwards, it gets the job again.
     worker.signal(Signal::STOP);
     wait_until("the session expires", async || job(&submitter, id).await["state"] == "waiting")
         .await;
     worker.signal(Signal::CONT);
-    wait_for_files(folder.path(), 2).await;
+    wait_for_starts(folder.path(), 2).await;
     File::create(folder.path().join("go")).unwrap();
     wait_until_done(&submitter, 1).await;
     terminate(&mut worker).await;
@@ -185,7 +192,7 @@ async fn failed_commands_are_recorded_and_repeated() {
         ("kill -9 $$", "ended by signal 9"),
         (r"printf '\377'", "the output is not UTF-8"),
         ("yes", "the output is longer than 262144 bytes"),
-        // A control character has six bytes in JSON, which is too long for the module.
+        // This output is within the limit. But each zero byte takes six in JSON, which is too long for the module.
         (r"head -c 100000 /dev/zero", "the result was refused: "),
     ];
     for (command, expected) in commands {
@@ -223,9 +230,10 @@ async fn worker_renews_the_lease_while_its_command_runs() {
     let long = submit(&submitter, "a", 3).await;
     let options = ["--exec", GATED];
     let _worker = start_worker(&cluster, folder.path(), "w", &options);
-    wait_for_files(folder.path(), 1).await;
+    wait_for_starts(folder.path(), 1).await;
 
-    // Measure the time with another job, whose lease of one second expires three times.
+    // Let three seconds pass on the cluster's clock. For this, give a second job to a client that never finishes it,
+    // so that its lease of one second expires three times.
     let idle = client(cluster.endpoints()).capability("idle", "v1").connect().await.unwrap();
     let measure = json!({ "submit": {
         "capability": "idle=v1", "payload": "", "lease-seconds": 1, "attempts": 3,
@@ -318,7 +326,7 @@ async fn commands_in_the_documentation_work() {
     assert_eq!(tried, 2);
 }
 
-/// Splits a command line. Its last argument is in quotation marks.
+/// Returns the arguments of a command line, without the program. The last one must be in single quotes.
 fn arguments(line: &str) -> Vec<&str> {
     let (plain, quoted) = line.trim().split_once('\'').unwrap();
     let mut arguments: Vec<&str> = plain.split_whitespace().skip(1).collect();

@@ -1,4 +1,6 @@
 // Uses the console in Chromium: node browser.js SCENARIO SETTING. console.rs starts it.
+// SCENARIO is `pages`, `clients`, `incident` or `services`. SETTING is JSON with the console's address and process id,
+// the HTTP address of a node, and the file of the module.
 // If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
 
 const assert = require("node:assert");
@@ -8,17 +10,26 @@ const readline = require("node:readline");
 const { chromium } = require("playwright-core");
 
 const { address, consoleProcess, http, module: moduleFile } = JSON.parse(process.argv[3]);
-const answers = readline.createInterface({ input: process.stdin });
+/** console.rs writes a line here when it has done what `onCluster` asked for. */
+const confirmations = readline.createInterface({ input: process.stdin });
+/** The pages must show this as text. As HTML, it would request `/x` and open a dialog, which fails the test. */
 const MARKUP = "<img src=x onerror=alert(1)>";
-const COMPILED = { timeout: 300_000 };
+/** The time limit for steps that wait until the nodes have compiled a module. */
+const UNTIL_COMPILED = { timeout: 300_000 };
 
-/** Lets console.rs do something to the cluster. */
-function cluster(...words) {
+/**
+ * Asks console.rs to act on the cluster, and waits until it has. The words are `quorate` and its arguments, or `kill`,
+ * `restart`, `pause` or `resume` and the id of a node.
+ */
+function onCluster(...words) {
   console.log(JSON.stringify(words));
-  return new Promise((resolve) => answers.once("line", resolve));
+  return new Promise((resolve) => confirmations.once("line", resolve));
 }
 
-/** Returns short ways to find and use the elements of a page. */
+/**
+ * Returns short ways to find and use the elements of a page. The text of a row has nothing between its cells, so a
+ * pattern such as `/memory-max64 MiB/` spans two of them.
+ */
 function helpers(page) {
   return {
     open: (name) => page.getByRole("link", { name, exact: true }).click(),
@@ -26,11 +37,20 @@ function helpers(page) {
     row: (text) => page.getByRole("row").filter({ hasText: text }),
     node: (id) => page.getByRole("row").filter({ hasText: `node-${id}` }),
     see: (text, options) => page.getByText(text).first().waitFor(options),
+    // Waits until the summary of the cluster's health has this text.
     verdict: (text) => page.getByRole("region", { name: "Health" }).filter({ hasText: text }).waitFor(),
     dialog: page.getByRole("dialog"),
   };
 }
 
+/** Returns the options of `fetch` for a POST request with JSON. */
+const post = (body) => ({
+  method: "POST",
+  headers: { "content-type": "application/json" },
+  body: JSON.stringify(body),
+});
+
+/** Takes three screenshots if QUORATE_PICTURES is set. */
 async function picture(page, name) {
   const directory = process.env.QUORATE_PICTURES;
   if (!directory) return;
@@ -45,13 +65,14 @@ async function picture(page, name) {
   }
 }
 
+/** The page "Cluster" shows the nodes, moves the leader, drains a node, and draws charts. */
 async function useCluster(page) {
   const { press, row, node, see, verdict, dialog } = helpers(page);
   await verdict(/The cluster is healthy.*survives the loss of 1 voter/);
   for (const id of [1, 2, 3]) {
     await node(id).filter({ hasText: /127\.0\.0\.1:\d+raft :\d+, admin :\d+\d\.\d.* used.* free/ }).waitFor();
   }
-  await cluster("quorate", "cluster", "lead", "1");
+  await onCluster("quorate", "cluster", "lead", "1");
   await node(1).filter({ hasText: "leader" }).waitFor();
   await press("Lead", node(2));
   await press("Move the leader", dialog);
@@ -76,8 +97,7 @@ async function useCluster(page) {
   await see(/Node 2 leads in term/);
 }
 
-const post = (body) => ({ method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
-
+/** The page "Call" builds forms from the schema, and sends commands and queries. */
 async function useCall(page) {
   const { open, press, see } = helpers(page);
   await open("Call");
@@ -95,6 +115,7 @@ async function useCall(page) {
   await see("up to RANGE_ENTRIES_MAX.");
   const labels = await page.locator(".fields label").allTextContents();
   assert.deepEqual(labels.map((label) => label.split(" ")[0]), ["start", "end", "limit"]);
+  // The inputs line up.
   const lefts = await page.locator(".fields input").evaluateAll((inputs) => inputs.map((input) => input.offsetLeft));
   assert.equal(new Set(lefts).size, 1);
   await page.getByRole("textbox", { name: /^limit / }).fill("5");
@@ -109,11 +130,13 @@ async function useCall(page) {
   await press("Send");
   await page.getByRole("alert").filter({ hasText: "this is not JSON" }).waitFor();
 
+  // Indenting JSON keeps large integers, the order of the fields, and punctuation inside strings.
   const indented = await page.evaluate(async (text) => (await import("/format.js")).indented(text),
     '{"b":18446744073709551615,"1":[],"a":"{\\",:"}');
   assert.equal(indented, '{\n  "b": 18446744073709551615,\n  "1": [],\n  "a": "{\\",:"\n}');
 }
 
+/** The page "Data" shows the keys and values of a collection in pages, and searches them by prefix. */
 async function useData(page) {
   const { open, press, row, see, dialog } = helpers(page);
   const long = JSON.stringify({ text: "x".repeat(300), end: true });
@@ -122,6 +145,7 @@ async function useData(page) {
     assert.ok((await fetch(`http://${http}/v1/call/set`, post(body))).ok);
   }
   await open("Data");
+  // The collection `values` has these 110 keys, and the one that `useCall` has set.
   await press("values 111");
   await row(MARKUP).waitFor();
   await press("Next page");
@@ -141,7 +165,7 @@ async function useData(page) {
   await see("No key matches.");
 }
 
-/** The page of functions shows the calls, errors and times of each. */
+/** The page "Functions" shows the calls, errors and times of each function of the module. */
 async function useFunctions(page) {
   const { open, row } = helpers(page);
   await open("Functions");
@@ -155,19 +179,22 @@ async function useFunctions(page) {
   await picture(page, "functions");
 }
 
+/** The page "Modules" tries a module in a dry run, deploys it, and rolls it back. */
 async function useModules(page) {
   const { open, press, row, see, dialog } = helpers(page);
   const code = fs.readFileSync(moduleFile);
   const choose = (buffer) =>
     page.getByLabel("Module").setInputFiles({ name: "kv.wasm", mimeType: "application/wasm", buffer });
   await open("Modules");
+  // The short hash of the module that is active at first.
   const first = await row("active").locator("code").textContent();
 
-  // This version has another message for a key that is too long.
+  // Send a query whose key is too long. Then try a version with a different message for that error. The dry run
+  // repeats the query, and must show the difference.
   await fetch(`http://${http}/v1/query/get`, post({ key: MARKUP.repeat(10) }));
   await choose(Buffer.from(code.toString("latin1").replaceAll(" are allowed", " are welcome"), "latin1"));
   await press("Dry run");
-  await see(/^The dry run /, COMPILED);
+  await see(/^The dry run /, UNTIL_COMPILED);
   await see("The dry run has failed");
   await see(/The new module gives .* different answer/);
   assert.deepEqual(await row(MARKUP).locator("del, ins").allTextContents(), ["allowed", "welcome"]);
@@ -176,30 +203,31 @@ async function useModules(page) {
   // The same module with an empty custom section counts as another version.
   await choose(Buffer.concat([code, Buffer.from("\0\x05\x04test")]));
   await press("Dry run");
-  await see(/The dry run (has passed|found no problem)/, COMPILED);
+  await see(/The dry run (has passed|found no problem)/, UNTIL_COMPILED);
   await press("Deploy");
-  await dialog.waitFor(COMPILED);
+  await dialog.waitFor(UNTIL_COMPILED);
   await press("Deploy", dialog);
-  await see("is active, as of log entry", COMPILED);
+  await see("is active, as of log entry", UNTIL_COMPILED);
 
   const question = page.getByRole("dialog", { name: `Roll back to kv 0.1.0 (${first})?` });
   await press("Roll back");
-  await question.waitFor(COMPILED);
+  await question.waitFor(UNTIL_COMPILED);
   await picture(page, "rollback");
   await press("Cancel", question);
   await see("Nothing was changed.");
   await press("Return to it");
   await press("Roll back", question);
-  await see(`kv 0.1.0 (${first}) is active`, COMPILED);
+  await see(`kv 0.1.0 (${first}) is active`, UNTIL_COMPILED);
   await row(first).nth(1).waitFor();
 }
 
+/** The page "Sessions" lists, searches and closes sessions. */
 async function useSessions(page) {
   const { open, press, row, see, dialog } = helpers(page);
   await open("Sessions");
   await see("No client has a session.");
-  await cluster("quorate", "session", "new", "--capability", "role=billing", "--capability", "zone=b");
-  await cluster("quorate", "session", "new", "--capability", `role=${MARKUP}`);
+  await onCluster("quorate", "session", "new", "--capability", "role=billing", "--capability", "zone=b");
+  await onCluster("quorate", "session", "new", "--capability", `role=${MARKUP}`);
   await row(`role=${MARKUP}`).waitFor();
   await picture(page, "sessions");
   await page.getByRole("searchbox").fill("BILL zone");
@@ -215,15 +243,16 @@ async function clients(page) {
   await open("Clients");
   await row(/billingcommand,queryfile/).waitFor();
   await see("No name was revoked.");
-  await cluster("quorate", "access", "revoke", "billing");
+  await onCluster("quorate", "access", "revoke", "billing");
   await row("billing").waitFor({ state: "detached" });
   await see(/^billing$/);
   await picture(page, "clients");
-  for (const id of ["1", "2"]) await cluster("kill", id);
+  for (const id of ["1", "2"]) await onCluster("kill", id);
   await see("this list may be old");
   await see(/^billing$/);
 }
 
+/** Scenario: uses each page of a healthy cluster with the module kv. */
 async function pages(page) {
   const { open, row, see } = helpers(page);
   for (const use of [useCluster, useCall, useData, useFunctions, useModules, useSessions]) await use(page);
@@ -234,9 +263,10 @@ async function pages(page) {
   await picture(page, "limits");
 }
 
+/** The page "Logs" shows a panic of the module probe, with one row for all three nodes, and with its backtrace. */
 async function useLogs(page) {
   const { open, press, row, see } = helpers(page);
-  // The command of this module is a struct, and no enum.
+  // The command of this module is a struct, and not an enum.
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByRole("textbox", { name: /^number / }).fill("1");
@@ -258,21 +288,22 @@ async function useLogs(page) {
   await see("No line matches.");
 }
 
+/** Scenario: the nodes fail one after another, and at last the console itself. The pages must show each failure. */
 async function incident(page) {
   const { open, row, node, see, verdict } = helpers(page);
   await useLogs(page);
-  await cluster("quorate", "cluster", "lead", "1");
+  await onCluster("quorate", "cluster", "lead", "1");
   await open("Cluster");
   await verdict("The cluster is healthy");
 
   // A request of the open page hangs at the silent leader. The verdict must not wait for it.
   await open("Sessions");
-  await cluster("pause", "1");
+  await onCluster("pause", "1");
   await verdict("node 1 does not answer");
-  await cluster("resume", "1");
+  await onCluster("resume", "1");
   await verdict("The cluster is healthy");
 
-  await cluster("kill", "3");
+  await onCluster("kill", "3");
   await verdict(/The cluster is unhealthy.*2 of 3 voters\. The next failure stops the cluster/);
   await open("Logs");
   await see("no answer from node 3");
@@ -283,7 +314,7 @@ async function incident(page) {
   await row("Node 3: no answer").waitFor();
   await picture(page, "one-dead");
 
-  await cluster("kill", "2");
+  await onCluster("kill", "2");
   await verdict(/No leader answers.*no majority/s);
   await node(1).filter({ hasText: "no leader" }).waitFor();
   assert.match(await page.title(), /^No leader/);
@@ -296,9 +327,9 @@ async function incident(page) {
   await row("probe").waitFor();
   await open("Cluster");
 
-  await cluster("kill", "1");
+  await onCluster("kill", "1");
   await verdict("The health is unknown");
-  for (const id of ["1", "2", "3"]) await cluster("restart", id);
+  for (const id of ["1", "2", "3"]) await onCluster("restart", id);
   await verdict("The cluster is healthy");
   await row("Node 3 has restarted").waitFor();
 
@@ -329,7 +360,7 @@ async function services(page) {
   };
 
   // The console starts with `orders`, which alone has the key.
-  await cluster("quorate", "call", "set", "key=a", "value=ordered");
+  await onCluster("quorate", "call", "set", "key=a", "value=ordered");
   await verdict("3 of 3 voters");
   await menu.waitFor();
   assert.deepEqual(await menu.getByRole("option").allTextContents(), ["orders", "billing", "locked"]);
@@ -363,14 +394,18 @@ async function services(page) {
     const problems = [];
     page.on("dialog", (dialog) => problems.push(`dialog ${dialog.message()}`));
     page.on("pageerror", (error) => problems.push(error.message));
-    page.on("console", (message) => message.type() === "error" && problems.push(message.text()));
+    page.on("console", (message) => {
+      if (message.type() === "error") problems.push(message.text());
+    });
     const { origin } = new URL(address);
     page.on("request", (request) => {
-      const isOwn = request.url().startsWith(origin) && request.url() !== `${origin}/x`;
-      if (!isOwn) problems.push(`request to ${request.url()}`);
+      // A request for `/x` means that `MARKUP` was shown as HTML.
+      const isExpected = request.url().startsWith(origin) && request.url() !== `${origin}/x`;
+      if (!isExpected) problems.push(`request to ${request.url()}`);
     });
     await page.goto(address);
-    await { pages, clients, incident, services }[process.argv[2]](page).catch(async (error) => {
+    const scenario = { pages, clients, incident, services }[process.argv[2]];
+    await scenario(page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;
     });
@@ -378,6 +413,6 @@ async function services(page) {
     assert.deepEqual(problems.filter((text) => !text.startsWith("Failed to load resource")), []);
   } finally {
     await browser.close();
-    answers.close();
+    confirmations.close();
   }
 })();

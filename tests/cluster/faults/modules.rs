@@ -1,4 +1,4 @@
-//! A module that misbehaves harms only its own commands.
+//! Tests that a module that misbehaves harms only its own commands. This file has the shared helpers.
 
 mod commands;
 mod compilation;
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 /// Source of a module whose commands misbehave in many ways.
 const HOSTILE: &str = include_str!("modules/hostile.wat");
 
+/// A module in a temporary file.
 struct ModuleFile {
     path: PathBuf,
     _folder: TempDir,
@@ -32,7 +33,7 @@ impl ModuleFile {
 }
 
 /// Starts three nodes with the hostile module, and `fuel` for each command. The election timeout is
-/// so long that a busy computer does not cause an election.
+/// so long that a busy machine does not cause an election.
 async fn hostile_cluster(fuel: u64) -> Cluster {
     let module = ModuleFile::new(&wat::parse_str(HOSTILE).unwrap());
     let settings = Settings {
@@ -53,6 +54,8 @@ fn client(cluster: &Cluster) -> ClientBuilder {
         .connect_timeout(DEADLINE)
 }
 
+/// Returns a payload for the hostile module. `kind` is a letter that `hostile.wat` explains. For example, `a` adds 1 to
+/// the number at the key `argument`.
 fn command(kind: u8, argument: &[u8]) -> Vec<u8> {
     [&[kind], argument].concat()
 }

@@ -1,4 +1,5 @@
-//! Clients that `quorate generate` has written, in TypeScript and Python.
+//! Checks the types of the clients that `quorate generate` writes, with tsc and mypy, and validates a node's OpenAPI
+//! document. The programs here never run. The tests in `generated.rs` run such clients.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +11,7 @@ use super::environment::Environment;
 
 const PREBUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt");
 
-/// Programs with correct calls. In each, the marked line has a wrong field.
+/// Programs with correct calls. [`check`] also tries each with its first `value` misspelt.
 const TYPESCRIPT: &str = r#"
 import { Kv } from "./kv";
 import { Counter } from "./counter";
@@ -49,8 +50,9 @@ for job in worker.requests():
     worker.done(job=job["id"], result=str(total))
 "#;
 
-/// Checks a program beside the clients, and returns the messages. They are empty if all is correct.
-fn messages(program: &str, file: &str, checker: &dyn Fn(&Path) -> Command) -> String {
+/// Generates the clients, writes `program` to `file` beside them, and runs the type checker. Returns its errors, or an
+/// empty string.
+fn type_errors(program: &str, file: &str, checker: &dyn Fn(&Path) -> Command) -> String {
     let folder = tempfile::tempdir().unwrap();
     let (_, language) = file.rsplit_once('.').unwrap();
     for module in ["counter", "kv", "work-queue"] {
@@ -68,11 +70,11 @@ fn messages(program: &str, file: &str, checker: &dyn Fn(&Path) -> Command) -> St
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// Checks that `program` is correct, and that a wrong name of a field is found.
+/// Checks that `program` is correct, and that a misspelt field gives a message with `error`.
 fn check(program: &str, file: &str, error: &str, checker: &dyn Fn(&Path) -> Command) {
-    assert_eq!(messages(program, file, checker), "");
+    assert_eq!(type_errors(program, file, checker), "");
     let wrong = program.replacen("value", "valeu", 1);
-    let messages = messages(&wrong, file, checker);
+    let messages = type_errors(&wrong, file, checker);
     assert!(messages.contains(error), "{messages}");
 }
 
@@ -100,14 +102,14 @@ fn mypy_accepts_the_clients_and_finds_a_wrong_field() {
     });
 }
 
-/// Other languages make their clients from this document.
+/// Other languages generate their clients from this document.
 #[tokio::test]
 async fn openapi_document_is_valid() {
     let environment = Environment::openapi();
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let url = format!("http://{}/openapi.json", cluster.http_address(cluster.ids()[0]));
-    let check =
+    let script =
         "import sys, openapi_spec_validator as validator; validator.validate_url(sys.argv[1])";
-    succeed(environment.command().args(["-c", check, &url]));
+    succeed(environment.command().args(["-c", script, &url]));
 }

@@ -1,4 +1,7 @@
-//! Runs `cluster_client.js`, and controls the cluster for it.
+//! Runs `cluster_client.js`, a client on libzmq, and controls a cluster of three nodes for it.
+//!
+//! The script prints a request such as `kill-leader`, and waits for a line in return. It gets two addresses for each
+//! node: the client endpoint, and the *leader proxy*, which forwards connections to the current leader.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -52,6 +55,7 @@ pub(crate) async fn drive(scenario: &str) {
     cluster.equal_hash().await.unwrap();
 }
 
+/// Carries out a request of the script, and returns the line for it.
 async fn respond(
     cluster: &mut Cluster,
     members: &BTreeMap<String, NodeId>,

@@ -1,4 +1,5 @@
-// Clients of protocol version 1 and a cluster. Arguments: a scenario, the file of golden vectors,
+// Tests clients of protocol version 1 against a cluster with the module kv. cluster.rs starts it.
+// Arguments: a scenario (`drops` or `leaders`), the file with messages that zio-raft has encoded,
 // and each member as name=endpoint=proxy. The proxy of a node forwards connections to the leader.
 // The script prints requests to the Rust test, such as `kill-leader`, and reads the answers from
 // standard input.
@@ -12,47 +13,51 @@ const { ZioClient, Proxy, NOT_LEADER_ANYMORE } = require("./zio_client");
 const DEADLINE = 240_000;
 
 const lines = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-const test = async (...request) => {
+// Sends a request to the Rust test, and returns its answer.
+const askTest = async (...request) => {
   process.stdout.write(`${request.join(" ")}\n`);
   return (await lines.next()).value;
 };
-const leader = () => test("leader");
-const follower = () => test("follower");
+const leader = () => askTest("leader");
+const follower = () => askTest("follower");
 
 const EMPTY = Buffer.alloc(0);
-const done = async (response) => assert.deepEqual(await response, EMPTY);
+// Checks that a command has succeeded, for which kv has an empty response.
+const succeeds = async (response) => assert.deepEqual(await response, EMPTY);
 const range = (first, last) => Array.from({ length: last - first + 1 }, (_, i) => first + i);
 
-// TCP connections break while commands are on their way, to the leader and to the proxy of a
-// follower.
+// Breaks TCP connections while commands are on their way. The client connects first to the leader, and then to the
+// proxy of a follower. It watches the key that it sets, so it gets a notification for each command that takes effect.
 async function drops(members, proxies) {
-  const [leads, follows] = [await leader(), await follower()];
-  for (const [name, endpoint] of [[leads, members[leads]], [follows, proxies[follows]]]) {
+  const [leaderName, followerName] = [await leader(), await follower()];
+  for (const [name, endpoint] of [[leaderName, members[leaderName]], [followerName, proxies[followerName]]]) {
+    // `Proxy` is not the proxy of a node. It runs in this script, and can break the connections that pass through it.
     const wire = await Proxy.to(endpoint);
     const client = await new ZioClient({ [name]: wire.endpoint }, name, { stays: true }).create();
     const { session } = client;
-    await done(client.command(kv.watch(name)));
+    await succeeds(client.command(kv.watch(name)));
     let last = 0;
     for (const _ of range(1, 3)) {
       const responses = range(last + 1, last + 30).map((n) => client.command(kv.set(name, `${n}`)));
       last += 30;
+      // Break the connections after a few of the 30 commands are answered.
       await responses[5];
       const closings = client.closings.length;
       wire.drop();
       // libzmq reconnects without telling the client. The node answers the next message with
       // `SessionClosed`, because the new connection has no session.
-      await Promise.all(responses.map(done));
+      await Promise.all(responses.map(succeeds));
       await client.until(() => client.closings.length > closings && client.state === "open");
       assert.deepEqual(client.closings.at(-1), [NOT_LEADER_ANYMORE, await leader()]);
     }
     await client.reopen();
     assert.equal(client.session, session);
-    await done(client.command(kv.set(name, "end")));
+    await succeeds(client.command(kv.set(name, "end")));
     await client.until(() => client.received === BigInt(last + 1));
     expectOnce(client, name, [...range(1, last).map(String), "end"]);
     await client.close();
     // Wait until the last message has passed the proxy.
-    await test("no-session");
+    await askTest("no-session");
     wire.close();
   }
 }
@@ -71,7 +76,7 @@ async function leaders(members, proxies) {
   const stays = await new ZioClient(proxies, await follower(), { stays: true }).create();
   const follows = await new ZioClient(members, await follower()).create();
   const clients = [[stays, "stays"], [follows, "follows"]];
-  for (const [client, key] of clients) await done(client.command(kv.watch(key)));
+  for (const [client, key] of clients) await succeeds(client.command(kv.watch(key)));
   let last = 0;
   for (const _ of range(1, 3)) {
     const numbers = range(last + 1, last + 50);
@@ -79,11 +84,11 @@ async function leaders(members, proxies) {
     const responses = clients.flatMap(([client, key]) =>
       numbers.map((n) => client.command(kv.set(key, `${n}`))));
     await Promise.any(responses);
-    const killed = await test("kill-leader");
+    const killed = await askTest("kill-leader");
     await Promise.race([Promise.all(responses), sleep(3000)]);
     // The killed node may be the one with the proxy.
-    await test("restart", killed);
-    await Promise.all(responses.map(done));
+    await askTest("restart", killed);
+    await Promise.all(responses.map(succeeds));
   }
   for (const [client, key] of clients) {
     await client.until(() => client.received === BigInt(last));
@@ -95,13 +100,14 @@ async function leaders(members, proxies) {
 const SCENARIOS = { drops, leaders };
 
 async function main(scenario, golden, ...nodes) {
+  // First test the encoder and decoder of wire.js. `check` returns the number of messages that it has compared.
   assert(check(JSON.parse(fs.readFileSync(golden, "utf8"))) > 40);
   setTimeout(() => { throw new Error(`${scenario} takes too long`); }, DEADLINE).unref();
   const endpoints = nodes.map((node) => node.split("="));
   const members = Object.fromEntries(endpoints.map(([name, client]) => [name, client]));
   const proxies = Object.fromEntries(endpoints.map(([name, , proxy]) => [name, proxy]));
   await SCENARIOS[scenario](members, proxies);
-  await test("no-session");
+  await askTest("no-session");
   process.exit(0);
 }
 

@@ -1,4 +1,5 @@
-// An encrypted CLIENT socket of libzmq. Arguments: endpoint, key of the server, both keys of the client.
+// Sends messages through a CLIENT socket of libzmq with CURVE encryption. The server in curve.rs echoes them.
+// Arguments: the endpoint, the server's public key, and the client's public and secret key.
 const assert = require("node:assert");
 const { Client } = require("zeromq/draft");
 

@@ -1,4 +1,7 @@
-"""Encrypted DEALER sockets of libzmq. Arguments: endpoint, key of the server, both keys of the client."""
+"""Sends messages through DEALER sockets of libzmq with CURVE encryption. The server in curve.rs echoes them.
+
+Arguments: the endpoint, the server's public key, and the client's public and secret key.
+"""
 
 import sys
 import time
@@ -25,6 +28,7 @@ def connect(public_key, secret_key):
 
 
 socket, _ = connect(public_key, secret_key)
+# CURVE adds 33 bytes, so the frame outgrows a length of one byte after a payload of 222.
 for length in (0, 1, 221, 222, 223, 10_000, 100_000):
     payload = bytes([length % 256]) * length
     for frames in ([payload], [b"", payload]):
@@ -36,7 +40,7 @@ time.sleep(0.2)
 socket.send(b"again")
 assert socket.recv() == b"again"
 
-# The server says that it does not accept a key.
+# The server refuses an unknown key, with the status 400.
 _, monitor = connect(*zmq.curve_keypair())
 while True:
     event = recv_monitor_message(monitor)

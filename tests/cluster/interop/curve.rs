@@ -1,4 +1,5 @@
-//! Encrypted sockets of libzmq with the node's ZeroMQ listener.
+//! Runs the node's ZeroMQ listener as an echo server, for `curve.py` and `curve.js`. These scripts connect with libzmq
+//! and CURVE, the encryption of ZeroMQ.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +16,7 @@ use super::environment::Environment;
 /// key of the server, and both keys of the client.
 pub(crate) async fn drive(environment: Environment, driver: &str) {
     let (server_key, client_key) = (SecretKey::generate(), SecretKey::generate());
-    // The greeting differs if the server accepts plain connections too.
+    // The server's ZMTP greeting differs if the server accepts plain connections too.
     for accepts_plain in [false, true] {
         let (_security, receiver) = watch::channel(Arc::new(ServerSecurity {
             keys: vec![server_key.clone()],

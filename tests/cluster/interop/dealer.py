@@ -1,5 +1,8 @@
 """A session of protocol version 1 with a DEALER socket of libzmq. Argument: the endpoint of a node."""
 
+# ../interop.rs runs this against the module kv. Its payloads start with a letter: `S` sets a key, `G` gets it, `W`
+# watches it, and `N` notifies the watcher. A message is `zraft`, the version, a tag, and big-endian fields.
+
 import struct
 import sys
 import time
@@ -9,8 +12,23 @@ import zmq
 NOW = 1_705_680_000_000
 NONCE = 42
 
+# The tags of the messages from the client.
+CREATE_SESSION = 1
+KEEP_ALIVE = 3
+COMMAND = 4
+ACKNOWLEDGE = 5
+CLOSE_SESSION = 6
+QUERY = 8
+# The tags of the messages from the node.
+SESSION_CREATED = 1
+KEEP_ALIVE_RESPONSE = 5
+RESPONSE = 6
+SERVER_REQUEST = 7
+QUERY_RESPONSE = 9
+
 
 def text(size, value):
+    """Encodes a string after its length. `size` is the `struct` format of that length."""
     return struct.pack(size, len(value)) + value.encode()
 
 
@@ -41,20 +59,25 @@ class Session:
         return frames[0][7:], tag
 
     def command(self, request, payload):
+        # A command has its own id, and then the id of the oldest command without a response. Here they are the same,
+        # because only one command runs at a time.
         head = struct.pack(">qqi", request, request, len(payload))
-        self.send(4, head + payload + struct.pack(">q", NOW))
+        self.send(COMMAND, head + payload + struct.pack(">q", NOW))
 
     def expect_response(self, request):
-        assert self.receive(6)[0] == struct.pack(">qi", request, 0)
+        """Expects a response with this id and an empty payload."""
+        assert self.receive(RESPONSE)[0] == struct.pack(">qi", request, 0)
 
     def keep_alive(self, timestamp):
-        self.send(3, struct.pack(">q", timestamp))
-        assert self.receive(5)[0] == struct.pack(">q", timestamp)
+        self.send(KEEP_ALIVE, struct.pack(">q", timestamp))
+        assert self.receive(KEEP_ALIVE_RESPONSE)[0] == struct.pack(">q", timestamp)
 
 
 session = Session(sys.argv[1])
-session.send(1, struct.pack(">H", 1) + text(">H", "app") + text(">H", "interop") + struct.pack(">q", NONCE))
-created, _ = session.receive(1)
+# The session has one capability. The response has its id, a UUID of 36 characters, and the nonce.
+capabilities = struct.pack(">H", 1) + text(">H", "app") + text(">H", "interop")
+session.send(CREATE_SESSION, capabilities + struct.pack(">q", NONCE))
+created, _ = session.receive(SESSION_CREATED)
 assert created[0] == 36 and created[37:] == struct.pack(">q", NONCE), created
 session.keep_alive(NOW)
 
@@ -64,22 +87,26 @@ session.command(2, b"W" + text(">i", "k"))
 session.expect_response(2)
 session.command(3, set_key("k", "v"))
 notification = b"N" + text(">i", "k") + text(">i", "v")
+# The response and the notification may come in either order.
 received = {}
 while len(received) < 2:
-    body, tag = session.receive(6, 7)
+    body, tag = session.receive(RESPONSE, SERVER_REQUEST)
     received[tag] = body
-assert received[6] == struct.pack(">qi", 3, 0), received
-assert received[7][:-8] == struct.pack(">qi", 1, len(notification)) + notification, received
-session.send(5, struct.pack(">q", 1))
+assert received[RESPONSE] == struct.pack(">qi", 3, 0), received
+# The last 8 bytes are a time.
+assert received[SERVER_REQUEST][:-8] == struct.pack(">qi", 1, len(notification)) + notification, received
+session.send(ACKNOWLEDGE, struct.pack(">q", 1))
 
 query = b"G" + text(">i", "a")
-session.send(8, text(">H", "first") + struct.pack(">i", len(query)) + query + struct.pack(">q", NOW))
+session.send(QUERY, text(">H", "first") + struct.pack(">i", len(query)) + query + struct.pack(">q", NOW))
+# 0xff says that the key has a value.
 answer = b"\xff" + text(">i", "1")
-assert session.receive(9)[0] == text(">H", "first") + struct.pack(">i", len(answer)) + answer
+assert session.receive(QUERY_RESPONSE)[0] == text(">H", "first") + struct.pack(">i", len(answer)) + answer
 
 # Only heartbeats keep the connection open for a while.
 time.sleep(1.5)
 session.keep_alive(NOW + 1)
-session.send(6, b"\x01")
+# The reason 1 says that the client shuts down.
+session.send(CLOSE_SESSION, b"\x01")
 session.socket.close()
 zmq.Context.instance().term()

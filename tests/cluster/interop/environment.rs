@@ -68,7 +68,7 @@ impl Environment {
         Self::node_with("node-playwright-1", "require('playwright-core')", "playwright-core@1")
     }
 
-    /// Installs the dependencies of the ledger's page, an OpenID Connect provider, and Playwright.
+    /// Installs the dependencies of the web page in the template `ledger`, an OpenID Connect provider, and Playwright.
     pub(crate) fn web() -> Self {
         succeed(Command::new("chromium").arg("--version"));
         let packages = "oidc-client-ts@3 typescript@5 vite@8 oidc-provider@9 playwright-core@1";
@@ -119,7 +119,7 @@ impl Environment {
         environment
     }
 
-    /// Returns the path of a file that the library has installed.
+    /// Returns the path of an installed file, given its path inside the environment.
     pub(crate) fn file(&self, path: &str) -> PathBuf {
         self.folder.join(path)
     }

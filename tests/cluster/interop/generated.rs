@@ -1,4 +1,6 @@
-//! Runs clients that `quorate generate` writes.
+//! Runs the HTTP clients that `quorate generate` writes, in TypeScript and Python, against real nodes.
+//!
+//! The tests in this file stop and kill nodes while the clients count, or watch a key.
 
 mod connections;
 mod faults;
@@ -27,7 +29,7 @@ use crate::http::call;
 /// The same program in TypeScript and Python, each with a generated client.
 struct Programs {
     processes: Vec<Process>,
-    /// Lines that the programs print, with the number of the program.
+    /// Lines that the programs print, with the number of the program: 0 for TypeScript, and 1 for Python.
     lines: mpsc::Receiver<(usize, String)>,
     _project: Rc<Project>,
 }
@@ -35,10 +37,12 @@ struct Programs {
 impl Programs {
     const COUNT: usize = 2;
 
+    /// Generates the clients of `cluster`, and starts these two sources with `urls` as their arguments.
     fn start(cluster: &Cluster, urls: &[String], typescript: &str, python: &str) -> Self {
         Self::run(Rc::new(Project::with_programs(cluster, typescript, python)), urls)
     }
 
+    /// Starts the programs of a project from [`Project::with_programs`].
     fn run(project: Rc<Project>, urls: &[String]) -> Self {
         let (sender, lines) = mpsc::channel();
         let start = |(number, file)| {
@@ -94,12 +98,16 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     let ids = cluster.ids();
     let mut totals: Vec<usize> = Vec::new();
     let mut node = ids[0];
+    // An even step takes a node down, and the next step starts it again. Steps 0, 2 and 4 stop each of the three nodes
+    // in turn. Steps 6 and 8 kill the leader.
     for step in 0..STEPS {
-        let (is_start, in_turn) = (step % 2 == 1, ids.get(step / 2));
-        if !is_start {
+        let is_restart = step % 2 == 1;
+        let node_to_stop = ids.get(step / 2);
+        if !is_restart {
             let leader = cluster.wait_for_leader().await.unwrap();
-            node = in_turn.copied().unwrap_or(leader);
+            node = node_to_stop.copied().unwrap_or(leader);
         }
+        // A program sends one command for each `+`, and prints the new total.
         programs.write(&[b'+'; COMMANDS / Programs::COUNT]);
         // The step happens once both programs are counting.
         let mut is_counting = [false; Programs::COUNT];
@@ -108,10 +116,10 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
             is_counting[program] = true;
             totals.push(line.parse().unwrap());
         }
-        if is_start {
+        if is_restart {
             cluster.restart_node(node).unwrap();
             cluster.wait_until_ready(node).await.unwrap();
-        } else if in_turn.is_some() {
+        } else if node_to_stop.is_some() {
             assert!(cluster.stop_node(node).await.unwrap().success());
         } else {
             cluster.kill_node(node).unwrap();
@@ -178,15 +186,16 @@ main();
 "#;
     set(&cluster, 0).await;
     let programs = Programs::start(&cluster, urls, TYPESCRIPT, python);
-    // A watch begins with the present value.
+    // The value that each program must print next. A watch begins with the current value.
     let mut next = [0; Programs::COUNT];
     for value in 0..=60 {
         if value > 0 {
             set(&cluster, value).await;
         }
-        // At the kills, some events are on their way.
-        let expected = if value % 20 == 19 { value - 5 } else { value };
-        while next.iter().any(|next| *next <= expected) {
+        // Nodes are killed at the values 19 and 39. There, do not wait for the newest events, so that one may still be
+        // on its way.
+        let awaited = if value % 20 == 19 { value - 5 } else { value };
+        while next.iter().any(|next| *next <= awaited) {
             let (program, line) = programs.line();
             assert_eq!(line, next[program].to_string(), "program {program}");
             next[program] += 1;
@@ -203,6 +212,7 @@ main();
     }
 }
 
+/// Sets the key `a`.
 async fn set(cluster: &Cluster, value: usize) {
     let body = format!(r#"{{"key":"a","value":"{value}"}}"#);
     let key = format!("set-{value}");

@@ -1,4 +1,5 @@
-// Encodes and decodes the messages of protocol version 1.
+// Encodes and decodes the messages of protocol version 1, which is that of the Scala library zio-raft.
+// zio_client.js uses it. Each type of field is an object with `write` and `read`.
 
 const HEADER = Buffer.from("zraft\x01", "latin1");
 
@@ -7,10 +8,13 @@ class Reader {
 
   take(length) {
     if (this.at + length > this.frame.length) throw new Error("the frame is too short");
-    return this.frame.subarray(this.at, this.at += length);
+    const start = this.at;
+    this.at += length;
+    return this.frame.subarray(start, this.at);
   }
 }
 
+// An integer of this many `bytes`. `put` and `get` name the methods of `Buffer` that write and read it.
 const number = (bytes, put, get) => ({
   write: (value) => { const b = Buffer.alloc(bytes); b[put](bytes === 8 ? BigInt(value) : value); return b; },
   read: (reader) => reader.take(bytes)[get](),
@@ -20,6 +24,7 @@ const u16 = number(2, "writeUInt16BE", "readUInt16BE");
 const i32 = number(4, "writeInt32BE", "readInt32BE");
 const i64 = number(8, "writeBigInt64BE", "readBigInt64BE");
 
+// A string after its length, whose type is `length`.
 const text = (length) => ({
   write: (value) => { const b = Buffer.from(value); return Buffer.concat([length.write(b.length), b]); },
   read: (reader) => reader.take(length.read(reader)).toString(),
@@ -33,7 +38,8 @@ const capabilities = {
   read: (reader) => Array.from({ length: u16.read(reader) },
     () => [text(u16).read(reader), text(u16).read(reader)]),
 };
-// The first bit tells if there is a name. All following bytes are shifted by this bit.
+// The optional name of the leader, which is always the last field. A single bit says whether there is a name. The name
+// follows that bit without padding, so each of its bytes straddles two bytes of the frame.
 const member = {
   write: (name) => {
     if (name === null) return Buffer.from([0]);
@@ -52,6 +58,7 @@ const member = {
   },
 };
 
+// The messages of each side, with their tag and the types of their fields.
 const CLIENT = {
   CreateSession: [1, capabilities, i64],
   ContinueSession: [2, text(u8), i64],
@@ -87,9 +94,10 @@ function decode(table, frame) {
   return { type, values: fields.map((field) => field.read(reader)) };
 }
 
-// Compares both directions with messages that zio-raft encoded. Returns the number of messages.
+// Tests this file with messages that zio-raft has encoded, and returns their number. Decoding and encoding each one
+// must give the same bytes. Those in `golden.extra` also list their field values, which must encode to these bytes too.
 function check(golden) {
-  const same = (table, type, hex) => {
+  const assertRoundTrip = (table, type, hex) => {
     const { type: found, values } = decode(table, Buffer.from(hex, "hex"));
     if (found !== type || encode(table, type, ...values).toString("hex") !== hex) {
       throw new Error(`${type} ${hex}: ${found} ${values}`);
@@ -97,11 +105,11 @@ function check(golden) {
   };
   for (const [name, hex] of Object.entries(golden.fixtures)) {
     const type = name.replace(/NoLeader$/, "");
-    same(type in CLIENT ? CLIENT : SERVER, type, hex);
+    assertRoundTrip(type in CLIENT ? CLIENT : SERVER, type, hex);
   }
   for (const { dir, type, args, hex } of golden.extra) {
     const table = dir === "client" ? CLIENT : SERVER;
-    same(table, type, hex);
+    assertRoundTrip(table, type, hex);
     const values = table[type].slice(1).map((field, i) =>
       field === payload ? Buffer.from(args[i], "hex") : args[i]);
     if (encode(table, type, ...values).toString("hex") !== hex) throw new Error(`${type} ${args}`);
@@ -109,6 +117,7 @@ function check(golden) {
   return Object.keys(golden.fixtures).length + golden.extra.length;
 }
 
+// The binary payloads of the module kv.
 const kv = {
   set: (key, value) => Buffer.concat([Buffer.from("S"), text(i32).write(key), text(i32).write(value)]),
   watch: (key) => Buffer.concat([Buffer.from("W"), text(i32).write(key)]),

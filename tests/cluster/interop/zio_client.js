@@ -1,30 +1,40 @@
 // A client of protocol version 1 on a CLIENT socket of libzmq. Its behaviour is that of the clients
 // of zio-raft: the Scala client connects to the leader that a node names, and the TypeScript client
 // stays connected to one endpoint. Both send unanswered commands again.
+// cluster_client.js uses this file.
 const assert = require("node:assert");
 const net = require("node:net");
 const { Client } = require("zeromq/draft");
 const wire = require("./wire");
 
+// The reason in `SessionRejected`, and the one in `SessionClosed`, if a node is not the leader.
 const NOT_LEADER = 1;
 const NOT_LEADER_ANYMORE = 2;
-const NOW = 1705680000000n;
+// The time that each command names as that of its creation.
+const CREATED_AT = 1705680000000n;
+// These three are in milliseconds.
 const CONNECTION_TIMEOUT = 5000;
 const REQUEST_TIMEOUT = 2000;
 const KEEP_ALIVE_INTERVAL = 1000;
 
 class ZioClient {
-  // `members` has endpoints by name.
+  // `members` has endpoints by name, and `first` is the name to start with. With `stays`, the client keeps that
+  // endpoint, like the TypeScript client. Otherwise it follows the leader.
   constructor(members, first, { stays = false } = {}) {
-    Object.assign(this, { members, stays, at: first });
+    Object.assign(this, { members, stays, currentMember: first });
+    // Becomes "opening" while the client asks for its session, and "open" once it has it.
     this.state = "new";
     this.nonce = 0n;
     this.nextCommand = 0n;
+    // The unanswered commands, by their id.
     this.pending = new Map();
-    // Id of the last request that arrived in order.
+    // Id of the last request from the module that arrived in order.
     this.received = 0n;
+    // Each request from the module as `[id, key, value]`, including repeats.
     this.requests = [];
+    // `[reason, leader]` for each `SessionClosed`.
     this.closings = [];
+    // The calls of `until` that still wait.
     this.waiting = [];
     this.openSocket();
     this.timer = setInterval(() => this.tick(), 100);
@@ -33,25 +43,37 @@ class ZioClient {
   openSocket() {
     // libzmq disconnects if the node does not answer a PING within half a second.
     this.socket = new Client({ linger: 5000, heartbeatInterval: 100, heartbeatTimeout: 500 });
-    this.socket.connect(this.members[this.at]);
+    this.socket.connect(this.members[this.currentMember]);
     this.listen(this.socket).catch((error) => { console.error(error); process.exit(1); });
   }
 
+  // Passes each message to the method for its type, such as `onSessionCreated`, until the socket is replaced.
   async listen(socket) {
     for await (const [frame] of socket) {
       if (socket !== this.socket) return;
       const { type, values } = wire.decode(frame);
       this[`on${type}`](...values);
-      this.waiting = this.waiting.filter(({ condition, resolve }) => !condition() || resolve());
+      this.wakeWaiting();
     }
   }
 
+  wakeWaiting() {
+    const stillWaiting = [];
+    for (const waiter of this.waiting) {
+      if (waiter.condition()) waiter.resolve();
+      else stillWaiting.push(waiter);
+    }
+    this.waiting = stillWaiting;
+  }
+
+  // Queues a message behind the earlier ones, because the socket allows only one send at a time.
   send(type, ...values) {
     this.sending = (this.sending ?? Promise.resolve())
       .then(() => this.socket.send(wire.encode(type, ...values)));
     return this.sending;
   }
 
+  // Resolves once `condition` holds. It is checked after each message.
   until(condition) {
     return new Promise((resolve) => {
       if (condition()) return resolve();
@@ -59,9 +81,10 @@ class ZioClient {
     });
   }
 
+  // Asks for a new session, or continues the one that the client has.
   openSession() {
     this.state = "opening";
-    this.openedAt = Date.now();
+    this.openingSince = Date.now();
     this.nonce += 1n;
     if (this.session === undefined) {
       this.send("CreateSession", [["app", "interop"], ["version", "1"]], this.nonce);
@@ -80,10 +103,10 @@ class ZioClient {
   follow(name) {
     if (this.stays) return;
     const names = Object.keys(this.members);
-    const next = name in this.members ? name : names[(names.indexOf(this.at) + 1) % names.length];
-    this.socket.disconnect(this.members[this.at]);
+    const next = name in this.members ? name : names[(names.indexOf(this.currentMember) + 1) % names.length];
+    this.socket.disconnect(this.members[this.currentMember]);
     this.socket.connect(this.members[next]);
-    this.at = next;
+    this.currentMember = next;
   }
 
   // Continues the session with a new socket.
@@ -93,15 +116,16 @@ class ZioClient {
     await this.create();
   }
 
+  // Tries the next member if the session does not open, sends keep-alives, and repeats unanswered commands.
   tick() {
     const now = Date.now();
-    if (this.state === "opening" && now - this.openedAt > CONNECTION_TIMEOUT) {
+    if (this.state === "opening" && now - this.openingSince > CONNECTION_TIMEOUT) {
       this.follow(null);
       this.openSession();
     }
     if (this.state !== "open") return;
-    if (now - this.aliveAt > KEEP_ALIVE_INTERVAL) {
-      this.aliveAt = now;
+    if (now - this.keepAliveAt > KEEP_ALIVE_INTERVAL) {
+      this.keepAliveAt = now;
       this.send("KeepAlive", BigInt(now));
     }
     for (const command of this.pending.values()) {
@@ -118,7 +142,7 @@ class ZioClient {
     return new Promise((resolve, reject) => {
       const send = () => {
         this.pending.get(id).sentAt = Date.now();
-        this.send("ClientRequest", id, this.lowestPending(), payload, NOW);
+        this.send("ClientRequest", id, this.lowestPending(), payload, CREATED_AT);
       };
       this.pending.set(id, { send, resolve, reject, sentAt: 0 });
       if (this.state === "open") send();
@@ -126,6 +150,7 @@ class ZioClient {
   }
 
   async close() {
+    // The reason 1 says that the client shuts down.
     await this.send("CloseSession", 1);
     clearInterval(this.timer);
     this.socket.close();
@@ -133,7 +158,7 @@ class ZioClient {
 
   opened() {
     this.state = "open";
-    this.aliveAt = Date.now();
+    this.keepAliveAt = Date.now();
     for (const command of this.pending.values()) command.send();
   }
 
@@ -176,6 +201,7 @@ class ZioClient {
 
   onServerRequest(id, payload) {
     this.requests.push([id, ...wire.kv.notification(payload)]);
+    // An acknowledgement covers all earlier requests, so a request after a gap gets none.
     if (id === this.received + 1n) this.received = id;
     if (id <= this.received) this.send("ServerRequestAck", id);
   }
@@ -192,6 +218,7 @@ class Proxy {
   static async to(endpoint) {
     const proxy = new Proxy();
     const { hostname, port } = new URL(endpoint.replace("tcp:", "http:"));
+    // Each connection as `[socket to the client, socket to the node]`.
     proxy.pairs = new Set();
     proxy.server = net.createServer((near) => {
       const far = net.connect(Number(port), hostname);
@@ -207,6 +234,7 @@ class Proxy {
     return proxy;
   }
 
+  // Resets all connections, but keeps listening.
   drop() {
     assert(this.pairs.size > 0, "there is no connection");
     for (const pair of this.pairs) pair.forEach((socket) => socket.resetAndDestroy());

@@ -1,6 +1,6 @@
 //! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake.
 //!
-//! The S3 server is SeaweedFS. It runs on the server of the backup.
+//! The S3 server is SeaweedFS. It runs on server 5, like the backup. `production.rs` describes the simulated servers.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -19,7 +19,7 @@ use crate::network::connect;
 
 const BACKUP_SERVER: usize = 5;
 const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
-/// An empty custom section with the name `x`. It gives a module another hash.
+/// An empty custom section with the name `x`. It gives a module a different hash.
 const CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
 
 /// Starts SeaweedFS, and creates the bucket.
@@ -170,7 +170,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     });
     operate(KILL_NODES);
 
-    // Find the mistake in the history, and restore to the entry before it.
+    // Find the mistake among the changes of its key, and restore to the entry before it.
     let changes = backup(&site, "history values contract");
     let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
     assert_eq!(set["value"]["value"], "signed");
@@ -183,7 +183,8 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
 
     // The backup has kept its keys and its configuration.
     wait_until("the restored cluster is copied", || {
-        // The first snapshot of the new timeline may be newer than the last write, which then has no history.
+        // The first snapshot of the restored cluster may be newer than the last write. `history` would not show that
+        // write, so write again.
         operate("quorate call set key=restored value=again --timeout 90s");
         !backup(&site, "history values restored").is_empty()
     });

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{REPEAT_STATUS, commands};
 
-/// Gives a script the default ports for itself, and ends all its processes with it.
+/// Runs a script in namespaces of its own. So the default ports are free, and all its processes end with it.
 const UNSHARE: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 /// The machine of a user, who has downloaded one package.
@@ -20,7 +20,8 @@ struct Machine {
 }
 
 impl Machine {
-    /// Returns `None` if the test cannot run here, for example because one of the `tools` is missing.
+    /// Builds the package in `packaging/KIND`. Returns `None` if the test cannot run here, for example because one of
+    /// the `tools` is missing.
     fn with_package(kind: &str, tools: &[&str]) -> Option<Self> {
         let machine = Self { directory: TempDir::with_prefix("quorate-package-").unwrap() };
         let programs = machine.link_programs_except_rust();
@@ -41,7 +42,8 @@ impl Machine {
         Some(machine)
     }
 
-    /// Fills the only directory on the `PATH` of the machine, and returns it.
+    /// Creates a directory with links to all programs on our `PATH`, except those of Rust and Quorate, and returns it.
+    /// The scripts get it in place of our `PATH`.
     fn link_programs_except_rust(&self) -> PathBuf {
         let programs = self.directory.path().join("programs");
         fs::create_dir(&programs).unwrap();
@@ -57,7 +59,8 @@ impl Machine {
         programs
     }
 
-    /// Runs `install`, which can reach registries, and then `run` in a network of its own.
+    /// Runs two shell scripts. The first, `install`, can reach package registries. The second, `run`, has a network of
+    /// its own, and can use the shell functions of `packages.sh`. Neither sees the variables of Rust or Quorate.
     fn run(&self, install: &str, run: &str) {
         let directory = self.directory.path();
         let functions = include_str!("packages.sh");
@@ -91,6 +94,7 @@ fn succeed(command: &mut Command) {
     assert!(output.status.success(), "{}\n{stdout}\n{stderr}", output.status);
 }
 
+/// Returns the shell commands in a section of a page in docs/.
 fn section(page: &str, title: &str) -> String {
     commands(page, title, &mut String::new())
 }
@@ -99,7 +103,8 @@ fn readme() -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).unwrap()
 }
 
-/// Returns a script that starts `dev`, calls it as the README does, and ends it with Ctrl-C.
+/// Returns a script that starts a cluster with the command line `dev`, and calls it as the README does. Then it runs
+/// the commands `check`, and stops the cluster with Ctrl-C.
 fn first_call(dev: &str, check: &str) -> String {
     let readme = readme();
     let mut console = readme.split_once("```console\n$ ").unwrap().1.lines();
@@ -107,7 +112,8 @@ fn first_call(dev: &str, check: &str) -> String {
     format!("start_dev {dev}\n[ \"$({call})\" = '{answer}' ]\n{check}\ninterrupt_dev\n")
 }
 
-/// `licenses` is the directory in which the package installs them.
+/// Installs a package as the section `title` of install.md says, and tries it. `licenses` is the directory in which the
+/// package must install the licence texts.
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
     let dev = section("start/install.md", "Try it");
@@ -147,7 +153,7 @@ fn npm_package_leads_to_a_typescript_service_without_rust() {
     let Some(machine) = Machine::with_package("npm", &["npm"]) else { return };
     let readme = readme();
     let block = readme.split_once("```bash\n").unwrap().1.split_once("\n```").unwrap().0;
-    // Otherwise bash would go on after a failure.
+    // Split the commands, because `bash -e` ignores a failure before `&&`.
     let block = block.replace(" && ", "\n");
     let (project, dev) = block.rsplit_once('\n').unwrap();
     let install = format!("{}\n{project}", section("start/install.md", "With npm"));

@@ -13,8 +13,9 @@ use super::{Site, commands};
 
 const PAGE: &str = "run/seats.md";
 
-/// Returns the shell functions with which each script begins.
-fn functions() -> String {
+/// Returns the definitions with which each script begins. [`commands`] returns the script of a section of a page, and
+/// appends the section's variables and functions to these definitions, for the later scripts.
+fn initial_exports() -> String {
     include_str!("seats.sh").to_owned()
 }
 
@@ -22,27 +23,30 @@ fn functions() -> String {
 #[ignore = "soak"]
 fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
     let Some(site) = Site::create(3) else { return };
-    let mut exports = functions();
+    let mut exports = initial_exports();
     site.operate(&commands(PAGE, "Start a cluster with seats", &mut exports));
     let run = |script: &str| site.operate(&format!("{exports}{script}"));
     run("check_repeated_form; quorate call set key=a value=before");
 
     // The leader loses its disk and is replaced, while a client writes.
     thread::scope(|scope| {
-        let (running, stop) = channel();
+        // The client writes until `keep_writing` is dropped.
+        let (keep_writing, stop) = channel();
         let site = &site;
         let writer = scope.spawn(move || {
             let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
-            write_until(&client, &stop, &Mutex::default());
+            let longest_command = Mutex::default();
+            write_until(&client, &stop, &longest_command);
         });
         run("quorate cluster lead 2; lose_disk 2; check_replacement 2 1002");
-        drop(running);
+        drop(keep_writing);
         writer.join().unwrap();
     });
 
     // Two lost disks leave no majority. The nodes wait until the operator repairs the cluster.
     run("lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair");
     site.operate(&commands(PAGE, "After most disks are lost", &mut exports.clone()));
+    // Node 3 has kept its disk, and the other two seats have new nodes.
     run("check_voters 3 2001 2002; quorate query get key=a | grep before");
 }
 
@@ -50,7 +54,7 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
 #[ignore = "soak"]
 fn cluster_moves_to_seats_whose_names_change_their_addresses() {
     let Some(site) = Site::create(3) else { return };
-    let mut exports = functions();
+    let mut exports = initial_exports();
     site.operate(&commands("run/production.md", "Start the cluster", &mut exports));
     site.operate(&commands(PAGE, "Move a cluster to seats", &mut exports));
 

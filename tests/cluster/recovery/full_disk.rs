@@ -12,9 +12,10 @@ use quorate_tests::{Cluster, DEADLINE, Settings, kv, skipped, wait_for, wait_unt
 
 use super::load::{Load, client};
 
-/// A node creates its reserve of 64 MiB only if three times as much is free.
+/// The size of the disk, which must leave room for the node's *reserve*. That is a file of 64 MiB, which a node deletes
+/// when its disk is almost full. A node creates it only if three times as much is free.
 const DISK_MEBIBYTES: u64 = 448;
-/// Size of a file that is on the disk from the start.
+/// Size of a file that is on the disk from the start. The test deletes it to make room for the restart.
 const BALLAST_MEBIBYTES: u64 = 176;
 
 /// A file system in memory with a fixed size.
@@ -47,7 +48,7 @@ impl SmallDisk {
         stat.f_bavail * stat.f_frsize
     }
 
-    /// Appends to a file until the disk is full.
+    /// Appends to a file until the disk is full. After a failed write, tries half as much, down to a single byte.
     fn fill(&self, name: &str) {
         let mut options = OpenOptions::new();
         let mut file = options.create(true).append(true).open(self.path().join(name)).unwrap();
@@ -154,6 +155,7 @@ async fn fill_disk(filling: Filling) {
 async fn until_refused(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
     wait_until("commands are refused", async || refused(cluster, node).await > 0).await;
     let free = disk.free_bytes();
+    // More than 8 MiB.
     assert!(free > 8 << 20, "{free} bytes are free");
     assert!(!disk.path().join("node-1/reserve").exists());
     assert!(cluster.ended(node).unwrap().is_none());

@@ -1,4 +1,5 @@
-//! Clients that write keys until they are stopped.
+//! The load for the tests of failing disks: clients that write keys to the module kv until they are stopped.
+//! Afterwards, a test can check that the cluster has each acknowledged key.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,9 @@ pub(super) struct Load {
 
 #[derive(Default)]
 struct Shared {
+    /// The number of the next key.
     next: AtomicU64,
+    /// The numbers of the acknowledged keys.
     acknowledged: Mutex<Vec<u64>>,
     is_stopped: AtomicBool,
 }

@@ -1,4 +1,6 @@
-//! A node that must apply a long log when it starts.
+//! Tests a node that must apply a long log when it starts. It must answer operators meanwhile, in limited memory.
+//!
+//! The test writes the entries directly to the log of the stopped node. Their ids, hashes and seeds are arbitrary.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +32,7 @@ fn value(number: u64) -> String {
     format!("{number:0VALUE_BYTES$}")
 }
 
-/// Returns the operation that creates the session, or one of its commands.
+/// Returns the operation that creates the session for number 0, and otherwise one of its commands.
 fn operation(number: u64) -> Operation {
     if number == 0 {
         return Operation::CreateSession(NewSession {
@@ -53,6 +55,7 @@ fn operation(number: u64) -> Operation {
     }
 }
 
+/// Returns the entry with [`operation`] `number`. `last` is the end of the log before the test appends to it.
 fn entry(last: LogPosition, number: u64) -> LogEntry {
     let entry = Entry { time_us: 0, seed: [3; 16], operations: vec![operation(number)] };
     LogEntry {
@@ -91,6 +94,7 @@ async fn node_answers_operators_while_it_applies_a_long_log() {
     let settings = Settings { nodes: 1, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let node = NodeId(1);
+    // Measure the memory of an ordinary restart, for comparison.
     assert!(cluster.stop_node(node).await.unwrap().success());
     cluster.restart_node(node).unwrap();
     cluster.wait_until_ready(node).await.unwrap();
@@ -108,15 +112,17 @@ async fn node_answers_operators_while_it_applies_a_long_log() {
     })
     .await
     .unwrap();
-    let mut answered = 0;
+    let mut answers_while_starting: u64 = 0;
     wait_until("the log is applied", async || {
         let (code, text) = cluster.get(node, "/readyz").await.unwrap();
         cluster.status(node).await.unwrap();
-        answered += u64::from(text == starting);
+        if text == starting {
+            answers_while_starting += 1;
+        }
         code == 200
     })
     .await;
-    assert!(answered > 1, "the node applied the log too fast for this test");
+    assert!(answers_while_starting > 1, "the node applied the log too fast for this test");
     let status = cluster.status(node).await.unwrap();
     assert!(status.applied_index > last, "{} of {last}", status.applied_index);
     let peak = cluster.usage(node).unwrap().peak_bytes;

@@ -7,6 +7,7 @@ use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for};
 
 use super::load;
 
+/// Returns the value of the key `a`.
 async fn answer(client: &Client) -> Vec<u8> {
     client.query_bytes(kv::get("a")).await.unwrap().answer
 }
@@ -21,7 +22,7 @@ async fn data_outlives_its_cluster() {
     // A snapshot is restored while the old cluster runs.
     let folder = tempfile::tempdir().unwrap();
     let snapshot = folder.path().join("snapshot").display().to_string();
-    // The leader writes the membership plan soon after the start.
+    // A restore needs the membership plan, the replicated list of members. The leader writes it soon after the start.
     wait_for("a snapshot with a membership plan is restored", async || {
         let saved = cluster.quorate(&["snapshot", "save", &snapshot, "--yes"]).unwrap();
         assert!(saved.status.success(), "{saved:?}");
@@ -47,6 +48,7 @@ async fn data_outlives_its_cluster() {
     }
     cluster.stop_node(ids[0]).await.unwrap();
     let config = cluster.folder().join("node-1.toml").display().to_string();
+    // `repair quorum` makes the last node a new cluster. Without `--yes`, it fails with the exit code for wrong usage.
     let unconfirmed = cluster.quorate(&["repair", "quorum", "--config", &config]).unwrap();
     assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
     let repaired = cluster.quorate(&["repair", "quorum", "--config", &config, "--yes"]).unwrap();
@@ -54,6 +56,7 @@ async fn data_outlives_its_cluster() {
     cluster.restart_node(ids[0]).unwrap();
     cluster.wait_until_ready(ids[0]).await.unwrap();
 
+    // The new cluster has the data, but not the old sessions.
     let ended = client.call_bytes(kv::set("a", "3")).await.unwrap_err();
     let CallError::SessionEnded { end, .. } = &ended else { panic!("{ended}") };
     assert_eq!(*end, SessionEndReason::Expired);

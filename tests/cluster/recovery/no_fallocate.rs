@@ -1,4 +1,6 @@
-//! File systems without `fallocate`: ext2, ext3, NFS before 4.2, and many in user space.
+//! Tests a node on a file system without `fallocate`, such as ext2, ext3, NFS before 4.2, and many in user space.
+//!
+//! The node must still create its *reserve*: a file of 64 MiB, which it deletes when the disk is almost full.
 
 use quorate_tests::{Cluster, DEADLINE, Settings, kv, skipped};
 

@@ -7,6 +7,7 @@ use quorate_core::module::Trap;
 use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, DEADLINE, NEEDS_OPERATOR, Settings, kv};
 
+/// A node with the failpoint `panic:the-poison` panics when it applies a command that contains this text.
 const POISON: &str = "the-poison";
 
 /// Waits until a node has ended because of the panic. Returns the arguments of the command that its
@@ -50,7 +51,7 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
     for id in &ids {
         commands.push(repair_command(&mut cluster, *id).await);
     }
-    // The commands differ only in the data directory.
+    // The recommended commands differ only in the data directory. Their last two arguments name the operation.
     let operation = |command: &[String]| command[command.len() - 2..].to_vec();
     let expected = operation(&commands[0]);
     assert!(commands.iter().all(|command| operation(command) == expected), "{commands:?}");
@@ -59,6 +60,7 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
     cluster.restart_node(ids[0]).unwrap();
     assert_eq!(repair_command(&mut cluster, ids[0]).await, commands[0]);
 
+    // Run the recommended command for each node. Without `--yes`, it fails with the exit code for wrong usage.
     let mut reports = Vec::new();
     for command in &commands {
         let mut command: Vec<&str> = command.iter().map(String::as_str).collect();

@@ -25,7 +25,7 @@ fn succeeds(command: &mut Command) -> bool {
 }
 
 impl Disk {
-    /// Returns `None` if this process may not create or mount a file system.
+    /// Creates and mounts a file system of the type `kind`, such as `ext4`. Returns `None` if this process may not.
     pub(super) fn mount(image: PathBuf, mount_point: PathBuf, kind: &str) -> Option<Self> {
         File::create(&image).unwrap().set_len(DISK_BYTES).unwrap();
         std::fs::create_dir_all(&mount_point).unwrap();

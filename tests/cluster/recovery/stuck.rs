@@ -1,10 +1,11 @@
-//! A node whose apply thread hangs.
+//! Tests that SIGTERM stops a node even if the thread that applies its log entries hangs.
 
 use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for, wait_until};
 
+/// A node with the failpoint `hang:never-comes-back` hangs when it applies a command that contains this text.
 const HANG: &str = "never-comes-back";
 
 #[tokio::test]

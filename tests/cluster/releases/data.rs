@@ -1,4 +1,4 @@
-//! Data directories and snapshots that released versions have written.
+//! Opens the data directories and snapshots that releases 0.1.0 (commit ed451dc) and 0.1.1 (386b63d) have written.
 //!
 //! Each archive in `data/` has the directories of three nodes that were killed or stopped, and a snapshot
 //! of their cluster. Their logs have entries that the state does not contain yet.
@@ -24,12 +24,14 @@ fn unpack(archive: &str) -> TempDir {
     data
 }
 
+/// Starts three nodes on the unpacked directories.
 async fn open(data: &TempDir) -> Cluster {
     let settings = Settings { data: Some(data.path().to_owned()), ..Settings::default() };
     Cluster::start_with(settings).await.unwrap()
 }
 
-/// Runs a command that makes node 1 the only member of a new cluster, and starts this cluster.
+/// Runs the CLI with `arguments`, such as `repair quorum`, which must make node 1 the only member of a new cluster.
+/// Then starts this cluster.
 async fn fork(data: &TempDir, arguments: &[&str]) -> Cluster {
     fs::write(data.path().join("fork.toml"), "[node]\nid = 1\ndata-dir = 'node-1'\n").unwrap();
     let options = ["--yes", "--config", "fork.toml"];
@@ -40,6 +42,7 @@ async fn fork(data: &TempDir, arguments: &[&str]) -> Cluster {
     cluster
 }
 
+/// Starts a new cluster from the unpacked snapshot.
 async fn restore(data: &TempDir) -> Cluster {
     fs::remove_dir_all(data.path().join("node-1")).unwrap();
     fork(data, &["snapshot", "restore", "saved.snapshot"]).await
@@ -52,6 +55,7 @@ async fn connect(cluster: &Cluster) -> Client {
 /// Continues a session, which is given as `quorate session new` prints it.
 async fn resume(cluster: &Cluster, session: &str) -> Client {
     let (id, secret) = session.trim().split_once(':').unwrap();
+    // The secret is in hexadecimal.
     let byte = |at: usize| u8::from_str_radix(&secret[2 * at..2 * at + 2], 16).unwrap();
     let secret = SessionSecret(std::array::from_fn(byte));
     let builder = Client::builder(cluster.endpoints()).resume(id.parse().unwrap(), secret);
@@ -134,12 +138,12 @@ async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
     for (id, state) in [("1", "waiting"), ("4", "failed")] {
         assert_job(&worker, json!(id), &format!("\"state\":\"{state}\"")).await;
     }
-    // The archive is older than the leases of these jobs.
+    // These jobs were running when the archive was written, and their leases have long expired.
     for id in ["2", "3"] {
         let has_ended = async || job(&worker, json!(id)).await.contains("ran out").then_some(());
         wait_for("the timer of the lease fires", has_ended).await.unwrap();
     }
-    // The old session is still a worker. It gets jobs again after any report, even a late one.
+    // The old session is still a worker. It gets jobs again after it reports any result, even a late one.
     let late = json!({"done": {"job": "2", "attempt": 1, "result": "late"}});
     let _ = worker.call_bytes(late.to_string().into()).await;
     let submit = json!({"submit": {"capability": "running", "version": "v1", "payload": "new"}});

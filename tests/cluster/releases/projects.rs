@@ -1,4 +1,4 @@
-//! Checks that the project in TypeScript that each release has created still works with the current CLI.
+//! Each release has created a TypeScript project. Checks that these projects still work with the current CLI.
 //!
 //! Each project is in `tests/releases/VERSION/project.tar.xz`, with its own copy of the library. Its module calls
 //! each function of the library, `tests/names.ts` names each export, and its test compares answers and stored bytes
@@ -10,9 +10,10 @@ use quorate_tests::release;
 
 use crate::typescript::project::{Project, succeeded};
 
+/// The test in each project that compares answers and stored bytes with those of its release.
 const FROZEN_TEST: &str = "tests/stored.test.ts";
 /// Compares stored data, but ignores the time in the key of a free worker. That time shifts after a deployment,
-/// because each of its log entries takes a microsecond.
+/// because each log entry of the deployment takes a microsecond.
 const SAME_EXCEPT_MICROSECONDS: &str = r#"
 function same(actual: string[], expected: string[]): void {
   const masked = (line: string) => line.replace(/\\x00\\x06\*.*?(?=(\\x00){15}\\x01 = $)/, "<time>");
@@ -85,9 +86,10 @@ fn new_builds_of_released_projects_replace_the_released_ones() {
         let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
         fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
 
-        // With this variable, the frozen test also deploys the new build over the data of the released one.
+        // Test twice: with the project's own library, and after `update-sdk` with the new one.
         for _library in ["its own", "the new one"] {
             let mut test = project.quorate(&["module", "test"]);
+            // With this variable, the frozen test also deploys the new build over the data of the released one.
             let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
             assert!(tested.contains("with the data of the other"), "{tested}");
             succeeded(&mut project.quorate(&["module", "update-sdk"]));

@@ -1,7 +1,8 @@
-//! A cluster of release 386b63d is upgraded node by node, while clients count.
+//! A cluster of release 0.1.1 (commit 386b63d) is upgraded node by node, while clients increment a counter.
 //!
 //! Unlike the last release, it has lower feature levels, an older revision of the session protocol, and fewer kinds
-//! of calls between nodes.
+//! of calls between nodes. A *feature level* is a version of the replicated behaviour. The leader raises it once all
+//! nodes support the new one.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,15 +28,19 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
     let settings = Settings { module, binary, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
-    let (in_session, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let session_commands = AtomicU64::new(0);
+    let is_done = AtomicBool::new(false);
     let count = async {
         while !is_done.load(Ordering::Relaxed) {
             client.call_bytes(ADD.into()).await.unwrap();
-            in_session.fetch_add(1, Ordering::Relaxed);
+            session_commands.fetch_add(1, Ordering::Relaxed);
         }
     };
-    let mut upgrade =
-        Upgrade { cluster: &mut cluster, in_session: &in_session, over_http: Vec::new() };
+    let mut upgrade = Upgrade {
+        cluster: &mut cluster,
+        session_commands: &session_commands,
+        http_responses: Vec::new(),
+    };
     let upgrade_all = async {
         upgrade.use_each_leader().await;
         // The first node also goes back once.
@@ -53,13 +58,15 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
     };
     tokio::join!(count, upgrade_all);
 
-    for (number, first) in upgrade.over_http.iter().enumerate() {
+    // A repeat of each HTTP command still gets its first response.
+    for (number, first) in upgrade.http_responses.iter().enumerate() {
         let key = format!("key-{number}");
         let repeated = http::call(upgrade.cluster, number, "/v1/call", &key, ADD).await;
         assert_eq!(&repeated, first, "{key}");
     }
-    // Each command over HTTP came with one of the old CLI.
-    let expected = in_session.load(Ordering::Relaxed) + 2 * upgrade.over_http.len() as u64;
+    // For each command over HTTP, the old CLI has sent one more.
+    let expected =
+        session_commands.load(Ordering::Relaxed) + 2 * upgrade.http_responses.len() as u64;
     let counted = client.query_bytes("null".into()).await.unwrap().answer;
     assert_eq!(String::from_utf8(counted).unwrap(), expected.to_string());
 }
@@ -67,9 +74,9 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
 struct Upgrade<'a> {
     cluster: &'a mut Cluster,
     /// Number of commands that the client with a session has completed.
-    in_session: &'a AtomicU64,
-    /// Responses to the commands over HTTP.
-    over_http: Vec<String>,
+    session_commands: &'a AtomicU64,
+    /// Responses to the commands over HTTP. The one at position N has the idempotency key `key-N`.
+    http_responses: Vec<String>,
 }
 
 impl Upgrade<'_> {
@@ -96,21 +103,24 @@ impl Upgrade<'_> {
             .await;
             self.wait_for_commands().await;
             for node in 0..self.cluster.ids().len() {
-                let key = format!("key-{}", self.over_http.len());
-                self.over_http.push(http::call(self.cluster, node, "/v1/call", &key, ADD).await);
+                let key = format!("key-{}", self.http_responses.len());
+                let response = http::call(self.cluster, node, "/v1/call", &key, ADD).await;
+                self.http_responses.push(response);
                 assert!(self.old_cli(&["call", ADD]).await);
             }
             self.cluster.equal_hash().await.unwrap();
         }
     }
 
+    /// Runs the CLI of the old release, with which the cluster was started. Returns true if it succeeds.
     async fn old_cli(&self, arguments: &[&str]) -> bool {
         let mut command = tokio::process::Command::from(self.cluster.quorate_command(arguments));
         command.output().await.unwrap().status.success()
     }
 
+    /// Waits until the client with a session has completed 50 more commands.
     async fn wait_for_commands(&self) {
-        let done = || self.in_session.load(Ordering::Relaxed);
+        let done = || self.session_commands.load(Ordering::Relaxed);
         let goal = done() + 50;
         wait_until("the client goes on", async || done() >= goal).await;
     }

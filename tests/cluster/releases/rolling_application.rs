@@ -67,7 +67,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
             cluster.set_binary(NodeId(node), binary);
             cluster.restart_node(NodeId(node)).unwrap();
             cluster.wait_until_ready(NodeId(node)).await.unwrap();
-            // With the last node, the feature level may rise. Then the old CLI cannot replay the log.
+            // Once all nodes are new, the log may get operations that the old CLI cannot replay.
             let cli = if node == 3 { &new } else { &old };
             use_each_leader(&cluster, cli, &load).await;
         }
@@ -102,6 +102,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
         exported("data export").await
     );
     stdout(&run(&cluster, &new, "backup verify --all --from archive").await);
+    // List the changes of the key `c`. `-` stands for no collection.
     let history = exported("backup history --from archive - c -o json").await;
     let by_users = history.lines().filter(|line| line.contains(r#""user":""#));
     assert_eq!(by_users.count() as u64, count, "the archive lacks commands");
@@ -185,7 +186,8 @@ impl Load {
                 && let Value::Number(answer) = event.data
             {
                 let answer = answer.as_u64().unwrap();
-                assert!(answer >= self.seen[node].replace(answer), "an answer has gone back");
+                let previous = self.seen[node].replace(answer);
+                assert!(answer >= previous, "an answer has gone back");
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Nodes of the last release and of this build hand leadership to each other, and replace a killed leader.
 //!
-//! A voter ignores candidates during the lease of its leader, unless the request for its vote names a transfer. If
-//! the two releases disagree about that, the cluster still gets a leader, but only after an election timeout. So this
-//! cluster has a timeout that is longer than the time that the test allows for a change.
+//! A voter ignores candidates during the lease of its leader, unless a candidate says that leadership was handed to it.
+//! If the two releases disagreed about this rule, the cluster would still get a leader, but only after an election
+//! timeout. To notice that, the test sets a very long timeout, and requires each change to be much faster.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -31,9 +31,9 @@ async fn leader_changes_at_the_first_attempt_while_the_last_release_is_upgraded(
     let cluster = Cluster::start_with(settings).await.unwrap();
     let mut mixed = Mixed { cluster, count: 0 };
 
-    // These steps reach all six mixtures of the two releases. So each release plays the old leader, its successor
-    // and the third voter, with every combination in the other two roles. One node always has the old release,
-    // which keeps the feature levels from rising.
+    // A change of the leader has three roles: the previous leader, its successor, and the third voter. These steps
+    // reach all six ways to mix the two releases on three nodes, so each release plays each role. One node always has
+    // the old release, which keeps the feature levels from rising, so that a node can be downgraded.
     for (node, binary) in [(1, &new), (2, &new), (1, &old), (3, &new), (2, &old), (1, &new)] {
         eprintln!("node {node} gets {}", binary.display());
         mixed.replace(NodeId(node), binary).await;
@@ -66,12 +66,12 @@ impl Mixed {
         self.restart(FIRST).await;
         self.hand_over(FIRST).await;
 
-        // The successor needs the vote of the third voter.
+        // After a kill, the successor needs the vote of the third voter.
         let before = self.before().await;
         self.cluster.kill_node(FIRST).unwrap();
         let successor = self.assert_changed_at_once(&before, "a kill").await;
 
-        // Without a third voter, the successor needs the vote of the old leader.
+        // Node 1 is still down. So in these handovers, the new leader needs the vote of the previous one.
         let other = if successor == NodeId(2) { NodeId(3) } else { NodeId(2) };
         self.hand_over(other).await;
         self.hand_over(successor).await;

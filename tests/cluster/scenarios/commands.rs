@@ -1,4 +1,6 @@
-//! Scenario 2: commands reach the leader.
+//! Scenario 2 of zio-raft's quickstart: commands reach the leader, even if the client knows only a follower.
+//!
+//! The module counter responds to `{"add":N}` with the new total, and its query `null` reads the total.
 
 use quorate_client::protocol::limits::COMMAND_BYTES_MAX;
 use quorate_client::{CallError, CallRejection};

@@ -1,4 +1,6 @@
-//! Scenario 6: commands wait while their client is not connected.
+//! Scenario 6 of zio-raft's quickstart: commands wait while their client is not connected.
+//!
+//! The tests add 1, 10 and 100 to a counter, so each digit of the total shows how often one command took effect.
 
 use std::time::Duration;
 
@@ -22,7 +24,8 @@ async fn wait_for_state(client: &Client, expected: ConnectionState) {
     reached.expect("the state is reached").unwrap();
 }
 
-/// Submits an addition, and waits until the client has `pending` commands.
+/// Submits a command that adds `number`, and waits until the client has queued it. `pending` is the number of commands
+/// that then wait for a response, including this one.
 async fn add(client: &Client, number: u32, pending: usize) -> Call {
     let caller = client.clone();
     let command = format!(r#"{{"add":{number}}}"#).into_bytes();

@@ -1,4 +1,5 @@
-//! Scenario 7: a client reports its events in one stream, and requests of the cluster in another.
+//! Scenario 7 of zio-raft's quickstart: the Rust client reports its own events in one stream, and the module's requests
+//! to it in another.
 //!
 //! | event in zio-raft | event here |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Scenario 3: a session survives a leader change.
+//! Scenario 3 of zio-raft's quickstart: a session survives a leader change.
 
 use quorate_client::protocol::RequestId;
 use quorate_tests::{Cluster, kv, wait_until};
@@ -8,7 +8,8 @@ use crate::clients::watched_client;
 #[tokio::test]
 async fn session_survives_leader_election() {
     let mut cluster = Cluster::start(3).await.unwrap();
-    let (client, transport) = watched_client(&cluster, std::time::Duration::from_secs(3)).await;
+    let session_timeout = std::time::Duration::from_secs(3);
+    let (client, transport) = watched_client(&cluster, session_timeout).await;
     let session = client.session_id().unwrap();
     let old = cluster.wait_for_leader().await.unwrap();
     let old_term = cluster.status(old).await.unwrap().term;

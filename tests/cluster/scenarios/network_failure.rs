@@ -1,5 +1,5 @@
-//! Scenario 5: a client recovers from a network failure. The failure lasts until the client notices
-//! it, and the session timeout is longer than that.
+//! Scenario 5 of zio-raft's quickstart: a client recovers from a network failure. The failure lasts until the client
+//! notices it, and the session timeout of 20 s is longer than that.
 
 use std::time::Duration;
 

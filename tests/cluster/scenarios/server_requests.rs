@@ -1,5 +1,6 @@
-//! Scenario 4: the cluster sends a job to a client with the right capability. The client
-//! acknowledges the request at once, and does the job afterwards.
+//! Scenario 4 of zio-raft's quickstart: the module work-queue sends a job to a client, as a *request*. It chooses the
+//! client by a *capability*, which is a name and a value that the client gives its session. The client acknowledges the
+//! request at once, and does the job afterwards.
 
 use quorate_client::{Client, RequestHandlers, ServerRequest};
 use quorate_module_work_queue::{Answer, Command, Job, JobStatus, Query, Response, WorkQueue};
@@ -9,6 +10,7 @@ use tokio::sync::mpsc;
 use crate::clients::client;
 use crate::work_queue::start;
 
+/// Returns the capability that the job in a request needs, which selects its handler.
 fn capability(request: &ServerRequest) -> Option<String> {
     let job = request.decode::<WorkQueue>().ok()?;
     Some(job.capability)

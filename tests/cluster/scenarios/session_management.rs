@@ -1,5 +1,5 @@
-//! Scenario 1: a client creates a session and keeps it alive. All times are a tenth of those in the
-//! scenario.
+//! Scenario 1 of zio-raft's quickstart: a client creates a session and keeps it alive. All times are a tenth of those
+//! in the scenario.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use quorate_tests::{Cluster, wait_until};
 use crate::clients::{nonce, watched_client};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time, which is longer than its timeout, the session must still exist.
 const SECOND_CHECK: Duration = Duration::from_millis(3500);
 
 #[tokio::test]

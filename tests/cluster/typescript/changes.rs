@@ -12,7 +12,7 @@ use quorate_tests::{Cluster, Settings};
 use super::project::{Project, run, succeeded};
 use super::{guest_js, number};
 
-/// Each case is a collection of the same module, whose size is limited.
+/// All cases of a run are collections in one module, and the size of a module is limited.
 const CASES_PER_RUN: u32 = 250;
 
 #[test]
@@ -68,6 +68,7 @@ async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
     let add = || succeeded(&mut cluster.quorate_command(&["call", r#""add""#]));
     let assert_refused = |(code, text): (Option<i32>, String), field_path: &str| {
         let is_named = text.contains("error[module-loses-data]") && text.contains(field_path);
+        // The exit code 6 says that the module is rejected.
         assert!(code == Some(6) && is_named && text.contains("at the key 12"), "{text}");
     };
 

@@ -1,4 +1,6 @@
-//! Modules in TypeScript on real nodes, which compile them as any other module.
+//! Tests modules in TypeScript on three real nodes: deploying and rolling back under load, and determinism.
+//!
+//! Each cluster starts with the built-in counter, which is in Rust.
 
 use std::cell::Cell;
 use std::process::Command;
@@ -10,7 +12,8 @@ use tokio::net::TcpStream;
 use super::project::{Project, succeeded};
 use crate::http::call;
 
-/// Line 24 throws.
+/// A module that uses everything that could differ between nodes: time, random numbers, and the garbage collector. Each
+/// `draw` becomes a result when its timer fires. The command `fail` throws in line 24.
 const LOTTERY: &str = r#"import { command, defineModule, map, t, timers } from "quorate";
 
 const draws = map("draws", t.string(), t.object({ at: t.string(), number: t.number() }));
@@ -57,6 +60,7 @@ async fn change_module(cluster: &Cluster, arguments: &[&str]) -> String {
     in_background(command).await
 }
 
+/// Opens a live query of the counter's value, and returns the lines of its stream.
 async fn follow_value(cluster: &Cluster) -> Lines<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(cluster.http_address(cluster.ids()[0])).await.unwrap();
     let body = r#"{"value":null}"#;
@@ -78,13 +82,15 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
     let project = Project::counter();
     let module = project.build();
     let cluster = start_counter().await;
-    let (value, is_done) = (Cell::new(0_u64), Cell::new(false));
+    let value = Cell::new(0_u64);
+    let is_done = Cell::new(false);
     let add = async || {
         let next = value.get() + 1;
         let answer = call(&cluster, 0, "/v1/call/add", &format!("add-{next}"), "1").await;
         assert_eq!(answer, next.to_string());
         value.set(next);
     };
+    // Runs `quorate module ...` while commands flow. Returns the description of the module that is active afterwards.
     let under_load = async |arguments: &[&str]| {
         is_done.set(false);
         let load = async {
@@ -101,12 +107,14 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
         let list = in_background(cluster.quorate_command(&["module", "list", "-o", "json"])).await;
         serde_json::from_str::<serde_json::Value>(&list).unwrap()["active"].to_string()
     };
-    let hash = succeeded(&mut project.quorate(&["module", "check", &module, "-o", "json"]));
-    let hash: serde_json::Value = serde_json::from_str(&hash).unwrap();
-    let hash = hash["sha256"].as_str().unwrap();
+    let report = succeeded(&mut project.quorate(&["module", "check", &module, "-o", "json"]));
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    let hash = report["sha256"].as_str().unwrap();
 
     assert!(!under_load(&["deploy", &module, "--dry-run"]).await.contains(hash));
     assert!(under_load(&["deploy", &module]).await.contains(hash));
+
+    // Live queries work with the module in TypeScript.
     let mut events = follow_value(&cluster).await;
     wait_for_value(&mut events, value.get()).await;
     add().await;
@@ -148,6 +156,7 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
     })
     .await
     .unwrap();
+    // The collection `results` has a key for each draw: three rounds, each with 20 before and 20 after the kill.
     assert!(results.split_whitespace().any(|keys| keys == "120"), "{results}");
 
     let leader = cluster.wait_for_leader().await.unwrap();

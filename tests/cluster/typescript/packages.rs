@@ -12,8 +12,8 @@ use super::guest_js;
 use super::project::{Project, succeeded};
 use crate::interop::environment::Environment;
 
-/// These packages are built into the first module, and all others into the second.
-const TOGETHER: [&str; 7] =
+/// The test builds two modules. These packages go into the first, and all others into the second.
+const IN_FIRST_MODULE: [&str; 7] =
     ["date-fns", "decimal.js", "immer", "lodash", "moment-timezone", "uuid", "zod"];
 
 /// Compares each command with the same call in Node.js, which loads the package without the build.
@@ -69,7 +69,7 @@ fn most_used_packages_fit_and_answer_as_in_node() {
         project.write(&format!("calls/{call}.mjs"), &code);
         let alone = module_with(std::slice::from_ref(&call), "../..");
         project.write(&format!("tests/modules/{call}.ts"), &alone);
-        if TOGETHER.contains(&name) {
+        if IN_FIRST_MODULE.contains(&name) {
             first.push(call);
         } else {
             second.push(call);

@@ -46,7 +46,7 @@ impl Partition {
         serde_json::from_slice(&answered.answer).unwrap()
     }
 
-    /// Transfers each amount from 1 to `count`. Returns their sum.
+    /// Makes `count` transfers, of the amounts 1 to `count`. Returns their sum.
     async fn transfer(&self, to: &str, count: u64) -> u64 {
         let transfer = |amount| {
             self.call(json!({ "transfer": { "from": self.account, "to": to, "amount": amount } }))
@@ -59,6 +59,7 @@ impl Partition {
     async fn wait_until_sent(&self) {
         let is_empty = async || {
             let outbox = self.query(json!({ "quorate.outbox": null })).await;
+            // The outbox has a *pair* for each partition to which it sends.
             outbox["pairs"].as_array().unwrap().iter().all(|pair| pair["waiting"] == 0)
         };
         wait_until("no message waits", is_empty).await;

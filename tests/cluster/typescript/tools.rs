@@ -1,5 +1,7 @@
 //! Tests `quorate new`, `module build`, `module test` and `dev --watch` for TypeScript, as a module's author uses
 //! them.
+//!
+//! The exit code is 1 for a failed build or test, 2 for wrong usage, and 6 for a module that a node would reject.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
@@ -58,6 +60,7 @@ fn failed_build_names_its_cause() {
 #[ignore = "soak"]
 fn too_large_module_names_its_largest_inputs() {
     let project = Project::counter();
+    // A string of 10 MiB.
     project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
     project.set_module(&format!("{ECHO}import \"./words.js\";"));
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
@@ -107,6 +110,7 @@ fn templates_pass_their_tests_without_rust() {
     let path = path_without_rust(programs.path());
     for template in fs::read_dir(guest_js().join("templates")).unwrap() {
         let template = template.unwrap().file_name().into_string().unwrap();
+        // This directory has the files that all templates share.
         if template == "common" {
             continue;
         }

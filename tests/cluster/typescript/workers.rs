@@ -13,6 +13,8 @@
 //! | 5 | blocks its whole process for that long |
 //! | 6 | fails with something that is not an ordinary error |
 //! | 7 | as the receiver of a webhook, asks for a backoff |
+//!
+//! The *lease* is the time that a worker has for an attempt, unless it renews it.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -57,6 +59,11 @@ fn wait_for_line(lines: &Receiver<String>, text: &str) {
     assert!(lines.any(|line| line.contains(text)), "no line has {text}");
 }
 
+/// Drops the lines that have arrived so far.
+fn discard_output(lines: &Receiver<String>) {
+    lines.try_iter().for_each(drop);
+}
+
 async fn call(client: &Client, command: Value) -> Value {
     let applied = client.call_bytes(command.to_string().into_bytes()).await.unwrap();
     serde_json::from_slice(&applied.response).unwrap()
@@ -77,8 +84,13 @@ async fn outcomes(client: &Client, last: usize) -> Vec<String> {
     wait_for("all jobs have ended", all).await.unwrap()
 }
 
-/// Checks that the running worker reports success, failure and giving up. `declined` is its outcome for the amount
-/// 3.
+/// Waits until all jobs up to the number `last` have ended, and returns the outcome of that job.
+async fn last_outcome(client: &Client, last: usize) -> String {
+    outcomes(client, last).await.swap_remove(last - 1)
+}
+
+/// Checks that the running worker reports success, failure and giving up. `declined` is the outcome that it gives a job
+/// with the amount 3.
 async fn check_results(client: &Client, declined: &str) {
     let amounts = [[1, 2, 3].as_slice(), &[1; 12]].concat();
     let mut last = 0;
@@ -92,44 +104,45 @@ async fn check_results(client: &Client, declined: &str) {
     // While the module traps on a result, the result is kept. It is delivered later, without a second attempt.
     call(client, json!({ "set-fault": { "kind": "trap" } })).await;
     let last = charge(client, 1).await;
+    // The query `open` lists the jobs that have not ended. A job is *pausing* during a backoff.
     let is_kept = async || {
         let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
         String::from_utf8(open).unwrap().contains("pausing").then_some(())
     };
     wait_for("the result is kept", is_kept).await.unwrap();
     call(client, json!({ "set-fault": { "kind": "none" } })).await;
-    assert_eq!(outcomes(client, last).await[last - 1], paid);
+    assert_eq!(last_outcome(client, last).await, paid);
 }
 
 /// Checks that the worker renews its lease, so that a slow job needs only one attempt.
 async fn check_renewal(client: &Client) {
     let last = charge(client, 4).await;
-    assert_eq!(outcomes(client, last).await[last - 1], "paid 4: attempt 1");
+    assert_eq!(last_outcome(client, last).await, "paid 4: attempt 1");
 }
 
 /// Checks that a job which blocks the worker runs only once, and that an unusual failure is reported as `error`.
 async fn check_unusual_handlers(client: &Client, lines: &Receiver<String>, error: &str) {
-    lines.try_iter().for_each(drop);
+    discard_output(lines);
     let last = charge(client, 5).await;
-    assert_eq!(outcomes(client, last).await[last - 1], "paid 5: attempt 1");
+    assert_eq!(last_outcome(client, last).await, "paid 5: attempt 1");
     let last = charge(client, 6).await;
-    assert_eq!(outcomes(client, last).await[last - 1], format!("failed: {error}"));
+    assert_eq!(last_outcome(client, last).await, format!("failed: {error}"));
     assert_eq!(lines.try_iter().filter(|line| line.ends_with("began 5")).count(), 1);
 }
 
 /// Stops a worker while it runs a job, which must succeed at its first attempt.
 async fn check_stop(client: &Client, lines: &Receiver<String>, stop: impl FnOnce()) {
-    lines.try_iter().for_each(drop);
+    discard_output(lines);
     let last = charge(client, 4).await;
     wait_for_line(lines, "began 4");
     stop();
-    assert_eq!(outcomes(client, last).await[last - 1], "paid 4: attempt 1");
+    assert_eq!(last_outcome(client, last).await, "paid 4: attempt 1");
 }
 
 /// Plays the receiver of webhooks: checks one request, and answers as its payload says.
 ///
 /// `keys` has the idempotency keys of all earlier requests, from which the number of the attempt follows.
-async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
+async fn receive_webhook(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -153,7 +166,8 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     let attempt = keys.lock().unwrap().iter().filter(|other| *other == key).count();
     let payload: Value = serde_json::from_str(&body).unwrap();
 
-    // A mail gets an awkward response: not UTF-8, long, too long, or shorter than its header says.
+    // The module has a second kind of job, mails, whose payload is a string. It names an awkward response: not UTF-8,
+    // long, too long, or shorter than its header says.
     if let Some(mail) = payload.as_str() {
         let (length, body) = match mail {
             "binary" => (2, vec![0xff; 2]),
@@ -163,7 +177,8 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
         };
         let head = format!("HTTP/1.1 200 \r\ncontent-length: {length}\r\n\r\n");
         // The worker need not read all of it.
-        return drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
+        drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
+        return;
     }
 
     let amount = payload["amount"].as_u64().unwrap();
@@ -171,11 +186,13 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
         tokio::time::sleep(SLOW).await;
     }
     if amount == 7 {
-        // The requested delay is longer than the lease, and than the job's own backoff.
+        // Stay busy for four seconds, and ask for that delay. It is longer than the lease and the job's own backoff.
+        // So the second and last attempt succeeds only if the worker obeys.
         static BUSY_SINCE: OnceLock<Instant> = OnceLock::new();
         if BUSY_SINCE.get_or_init(Instant::now).elapsed() < SLOW {
             let busy = "HTTP/1.1 429 \r\nretry-after: 4\r\ncontent-length: 0\r\n\r\n";
-            return stream.write_all(busy.as_bytes()).await.unwrap();
+            stream.write_all(busy.as_bytes()).await.unwrap();
+            return;
         }
     }
     let (status, body) = match (amount, attempt) {
@@ -221,6 +238,7 @@ impl Payments {
         let endpoints = [0, 1, 2].map(|node| format!("tcp://127.0.0.1:{}", port + node));
         let builder = Client::builder(endpoints.clone()).call_timeout(DEADLINE);
         let client = builder.connect().await.unwrap();
+        // In `quorate dev`, the HTTP port is 50 above the client port.
         let url = format!("http://127.0.0.1:{}", port + 50);
         Self { _dev: dev, lines, project, endpoints, url, client }
     }
@@ -349,14 +367,14 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     let server = async {
         let keys = std::sync::Mutex::default();
         loop {
-            receive(listener.accept().await.unwrap().0, &keys).await;
+            receive_webhook(listener.accept().await.unwrap().0, &keys).await;
         }
     };
     let checks = async {
         check_results(client, "failed: status 410: declined").await;
         check_renewal(client).await;
         let last = charge(client, 7).await;
-        assert_eq!(outcomes(client, last).await[last - 1], "paid 7: attempt 2");
+        assert_eq!(last_outcome(client, last).await, "paid 7: attempt 2");
         check_ignored_output(client, work("mails"), &["binary", "long", "too long", "cut"]).await;
     };
     tokio::select! {
@@ -364,7 +382,7 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
         () = checks => {}
     }
 
-    // The output of a program is ignored in the same way.
+    // The output of a program is ignored in the same way. `sh` runs each mail as a script.
     let exec = project.quorate(&["work", "mails", "--exec", "sh", "--endpoints", &endpoints[0]]);
     check_ignored_output(client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
 }
@@ -387,13 +405,14 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
     typescript.arg("other.mjs").env("QUORATE_URL", url);
     let mut python = project.command("python3");
     python.args(["main.py", url]);
+    // For the amount 4, this script creates the file `began`, and is slow.
     let script =
         r#"grep -q 4 && touch began && sleep 4; echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
     let mut program = project.quorate(&["work", "charges", "--exec", script]);
     program.args(["--endpoints", &endpoints[0], "--session-timeout", "10m"]);
 
     // Waits until an open job has this state.
-    let job_is = async |state: &str| {
+    let wait_for_state = async |state: &str| {
         let has_state = async || {
             let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
             String::from_utf8(open).unwrap().contains(state).then_some(())
@@ -409,9 +428,9 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
         // The job of a silent worker is taken back. It has not begun, so that costs no attempt.
         worker.signal(Signal::STOP);
         let last = charge(client, 1).await;
-        job_is("waiting").await;
+        wait_for_state("waiting").await;
         worker.signal(Signal::CONT);
-        assert_eq!(outcomes(client, last).await[last - 1], "paid 1: attempt 1");
+        assert_eq!(last_outcome(client, last).await, "paid 1: attempt 1");
 
         // The worker dies in the middle of one job. The next one is submitted after its death.
         charge(client, 4).await;
@@ -430,7 +449,8 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
     }
 }
 
-/// Mails have no result, so each is done at its first attempt, whatever the output is.
+/// Starts the worker `work`, and submits these mails. A mail has no result, so each must be done at its first attempt,
+/// whatever the output of the webhook or program is.
 async fn check_ignored_output(client: &Client, work: Command, mails: &[&str]) {
     let (mut work, lines) = Process::with_log(work);
     for mail in mails {

@@ -22,7 +22,7 @@ use crate::live::start;
 
 const MANUAL: &str = include_str!("../../../docs/run/login-provider.md");
 
-/// The status for a token that is accepted: the request gets as far as the missing node.
+/// The status for a token that is accepted. The request then fails, because the test's HTTP API has no node behind it.
 const ACCEPTED: u16 = 503;
 const REFUSED: u16 = 401;
 
@@ -34,6 +34,11 @@ struct Row {
     lines: String,
 }
 
+/// Parses the manual's table. A row looks like this:
+///
+/// ```text
+/// | Auth0 | `https://HOST/` | `audience = "API"`, `required-claims = ["azp=CLIENT"]` | ... |
+/// ```
 fn rows() -> Vec<Row> {
     let (_, table) = MANUAL.split_once("| provider | `issuer` |").unwrap();
     let row = |line: &'static str| {
@@ -44,6 +49,7 @@ fn rows() -> Vec<Row> {
             lines: cells[3].replace("`, `", "\n").replace('`', ""),
         }
     };
+    // Skip the rest of the header, and the line of dashes.
     table.lines().skip(2).take_while(|line| !line.is_empty()).map(row).collect()
 }
 
@@ -58,7 +64,8 @@ struct Tokens {
     bad: Value,
 }
 
-/// Returns the tokens of a provider. Words in capitals are the placeholders of the manual.
+/// Returns the tokens of a provider. Words in capitals are the placeholders of the manual, which the test leaves as
+/// they are. `OTHER` stands for another application at the same provider.
 fn tokens_of(provider: &str) -> Tokens {
     let jwt = Some("JWT");
     match provider {
@@ -210,8 +217,8 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
     let [rsa] = Key::rsa(["RS256"]);
     let keys = [rsa, Key::p256("a"), Key::p384("b")];
     let directory = tempfile::tempdir().unwrap();
-    let set = json!({"keys": keys.each_ref().map(|key| &key.public)});
-    fs::write(directory.path().join("keys.json"), set.to_string()).unwrap();
+    let key_set = json!({"keys": keys.each_ref().map(|key| &key.public)});
+    fs::write(directory.path().join("keys.json"), key_set.to_string()).unwrap();
 
     assert_eq!(rows().len(), 13);
     for Row { name, issuer, lines } in rows() {
@@ -260,7 +267,7 @@ async fn module_gets_nested_and_long_claims_with_every_algorithm() {
     });
 
     for key in keys {
-        // The query `w` returns the user. The response to a command would count against the user's rate.
+        // `w` returns the user. Send it as a query, because commands count against the user's rate.
         let answer = post(&cluster, NODE, "/v1/query/w", &bearer(&key.token(&claims))).await;
         assert_eq!(
             answer,

@@ -16,12 +16,13 @@ use crate::live::open;
 async fn visitor_reaches_only_public_queries_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
     let module = directory.path().join("till.wasm");
+    // The number is the size of an answer that this test does not use.
     fs::write(&module, public_till(64)).unwrap();
     let module = module.display().to_string();
     let tables = "[http]\nvisitors = true".to_owned();
     let cluster = Cluster::start_with(Settings { module, ..settings(1, tables) }).await.unwrap();
 
-    // A client sets the counter to 1. The error for a closed query is the model for all other refusals.
+    // A client sets the counter to 1. Keep the error for a closed query, because all other refusals must look the same.
     assert_eq!(post(&cluster, NODE, "/v1/call/c", &client(&cluster)).await, (200, json!(1)));
     let (_, closed) = post(&cluster, NODE, "/v1/query/d", "").await;
     assert_eq!(closed["type"], "urn:quorate:unauthorized");
@@ -29,7 +30,8 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
 
     // A visitor sends either no token, or the token `visitor`.
     for visitor in [String::new(), bearer("visitor")] {
-        // The error for an unknown path lists all routes, so a new one must refuse, or be named here.
+        // Try every route, without a body. The error for an unknown path lists them, so a route that is added later is
+        // tested too. Each must refuse the visitor, except for three open ones, where only the request is invalid.
         let (_, unknown) = post(&cluster, NODE, "/v1/unknown", &visitor).await;
         let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
         let mut paths: Vec<_> = words.filter(|word| word.starts_with('/')).collect();

@@ -2,6 +2,8 @@
 //!
 //! [`MemoryStore`] stands in for a directory or S3, and can fail or be slow. [`Backup`] holds such a store together with
 //! the copier's settings, and has a method for each thing that an operator does with an archive.
+//!
+//! The *copier* is the process of `quorate backup run`. It writes snapshots, and *segments* with log entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,18 +35,19 @@ use crate::memory::Cluster;
 #[derive(Debug, Default)]
 pub(super) struct MemoryStore {
     pub(super) objects: RefCell<BTreeMap<String, Bytes>>,
-    /// Simulates a kill. Each write or deletion has two *moments*, one before it and one after it. Once this many
-    /// moments have passed, the next one never ends.
+    /// Simulates a kill. Each write or deletion has two *moments*: one before it takes effect, and one after. This many
+    /// moments pass, and then the store hangs. With 1, for example, the first write is stored but never returns.
     pub(super) moments_left: Cell<Option<u32>>,
     /// While this is set, each request fails.
     pub(super) is_unreachable: Cell<bool>,
     /// Time before and after each change, and before each read.
     pub(super) latency: Cell<Duration>,
-    /// Reads, as S3 would count them.
+    /// The number of requests that read or list, as S3 would count them.
     pub(super) requests: Cell<usize>,
 }
 
 impl MemoryStore {
+    /// Runs a write or a deletion between its two moments.
     async fn change(&self, change: impl FnOnce(&mut BTreeMap<String, Bytes>)) -> io::Result<()> {
         self.check_reachable()?;
         self.pass_moment().await;
@@ -64,7 +67,8 @@ impl MemoryStore {
         self.wait_for_latency().await;
         match self.moments_left.get() {
             Some(0) => pending().await,
-            left => self.moments_left.set(left.map(|left| left - 1)),
+            Some(left) => self.moments_left.set(Some(left - 1)),
+            None => {}
         }
     }
 
@@ -72,7 +76,7 @@ impl MemoryStore {
         if self.is_unreachable.get() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
-    /// Returns the paths of the objects that contain `part`, in ascending order.
+    /// Returns the paths that contain the string `part`, in ascending order.
     pub(super) fn paths(&self, part: &str) -> Vec<String> {
         self.objects.borrow().keys().filter(|path| path.contains(part)).cloned().collect()
     }
@@ -87,7 +91,8 @@ impl Store for MemoryStore {
     async fn get(&self, path: &str) -> io::Result<Option<Bytes>> {
         self.wait_for_latency().await;
         self.requests.update(|requests| requests + 1);
-        self.check_reachable().map(|()| self.objects.borrow().get(path).cloned())
+        self.check_reachable()?;
+        Ok(self.objects.borrow().get(path).cloned())
     }
 
     async fn delete(&self, path: &str) -> io::Result<()> {
@@ -115,6 +120,7 @@ impl Source for Cluster {
         Ok(Contact { cluster, last_index })
     }
 
+    /// Returns the entries of the first node that has them. Otherwise says whether any node has purged them.
     async fn log(&self, _: ClusterId, from: u64) -> Result<LogPart> {
         let mut answer = LogPart::NotApplied;
         for host in self.hosts.values() {
@@ -199,6 +205,7 @@ impl Backup {
             store: MemoryStore::default(),
             policy,
             status: watch::Sender::default(),
+            // 99 is an arbitrary seed.
             driver: Driver::simulation(99, wall_us),
             keys: Keys::default(),
             engine: Engine::new(quorate_engine::Config::default()).unwrap(),
@@ -241,7 +248,8 @@ impl Backup {
         Box::pin(self.restore(Point::Entry(index))).await
     }
 
-    /// Returns the entries of a segment as a node sends them, which is also archive format 1.
+    /// Reads the entries of the segment at `path` from the leader's log. Encoded, the result is an object of archive
+    /// format 1, which has neither compression nor encryption.
     pub(super) async fn plain_segment(cluster: &Cluster, path: &str) -> Segment {
         // The name of a segment starts with its first and its last index.
         let name = path.rsplit('/').next().unwrap();
@@ -268,6 +276,7 @@ impl Backup {
     }
 }
 
+/// Gives a replay its clock, its engine and a temporary disk. This trait is unrelated to the struct `memory::Host`.
 impl Host for Backup {
     fn driver(&self) -> &Driver {
         &self.driver

@@ -1,11 +1,12 @@
 //! A randomised test of backups: an operator who sees no alarm can rely on the archive.
 //!
-//! A *history* is a random sequence of [`Step`]s: commands, restarts, restores, and damage to the archive. The cluster has
-//! one node, and up to two copiers run. The operator has two *signals*: the result of `verify`, and the losses that
-//! the copiers show in their metrics. They are *green* if `verify` succeeds and no copier shows a loss, and otherwise *red*.
+//! A *history* is a random sequence of [`Step`]s: commands, restarts, restores, and damage to the archive. The cluster
+//! has one node, and up to two *copiers* (`quorate backup run`) copy it to the archive. The operator has two *signals*:
+//! the result of `verify`, and the losses that the copiers show in their metrics. The signals are *green* if `verify`
+//! succeeds and no copier shows a loss, and otherwise *red*.
 //!
-//! The model, [`World`], records the state after each command. A state is *promised* once the signals have been green both
-//! before and after it, until the retention ends. After each step, the test checks two rules:
+//! The model, [`World`], records the state after each command. A state is *promised* once the signals have been green
+//! both before and after it, until the retention ends. After each step, the test checks two rules:
 //!
 //! - If the signals are green, every promised state restores to the right data.
 //! - If they are red, some earlier step explains that.
@@ -24,7 +25,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_backup::{
     ClusterId, Contact, Copier, CopyStatus, Error, Point, Policy, Replay, Result, Source,
-    SourceSnapshot,
+    SourceSnapshot, Verified,
 };
 use quorate_core::query;
 use quorate_core::snapshot::SnapshotSource;
@@ -47,7 +48,7 @@ use crate::memory::{Host, limits};
 const HOUR_US: u64 = 3_600_000_000;
 /// The retention of the archive.
 const KEEP: Duration = Duration::from_secs(48 * 3600);
-/// A copier has noticed everything after this time.
+/// After this time, a copier is *settled*: it has noticed every change of the cluster and of the archive.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// Number of steps in a history.
@@ -106,14 +107,13 @@ const HARMLESS_STEPS: usize = 9;
 #[derive(Default)]
 struct Address(RefCell<Option<Rc<Host>>>);
 
-/// Replaces any cause with the error of an unreachable node.
-fn is_down<T>(_: T) -> Error {
+fn node_is_down() -> Error {
     Error::Cluster("the node is down".to_owned())
 }
 
 impl Address {
     fn host(&self) -> Result<Rc<Host>> {
-        self.0.borrow().clone().ok_or_else(|| is_down(()))
+        self.0.borrow().clone().ok_or_else(node_is_down)
     }
 }
 
@@ -129,7 +129,8 @@ impl Source for Address {
         if self.connect().await?.cluster != cluster {
             return Err(Error::Cluster("the node belongs to another cluster".to_owned()));
         }
-        Ok(timeout(SETTLE_TIME, read_log(&self.host()?.group, from)).await.map_err(is_down)??)
+        let read = timeout(SETTLE_TIME, read_log(&self.host()?.group, from)).await;
+        Ok(read.map_err(|_| node_is_down())??)
     }
 
     async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>> {
@@ -137,29 +138,30 @@ impl Source for Address {
         let opened = timeout(Duration::from_secs(1), async {
             host.group.state().build_export_snapshot().await.ok()??.open().await.ok()
         });
-        let reader = opened.await.ok().flatten().ok_or_else(|| is_down(()))?;
-        Ok(Box::new(OnHost { snapshot: Snapshot(reader), host: Rc::downgrade(&host) }))
+        let reader = opened.await.ok().flatten().ok_or_else(node_is_down)?;
+        Ok(Box::new(HostSnapshot { snapshot: Snapshot(reader), host: Rc::downgrade(&host) }))
     }
 }
 
 /// A snapshot that cannot be read any more once its node is gone.
-struct OnHost {
+struct HostSnapshot {
     snapshot: Snapshot,
     host: Weak<Host>,
 }
 
 #[async_trait(?Send)]
-impl SourceSnapshot for OnHost {
+impl SourceSnapshot for HostSnapshot {
     fn index(&self) -> u64 {
         self.snapshot.index()
     }
 
     async fn chunks(&self) -> Result<u64> {
-        self.host.upgrade().ok_or_else(|| is_down(()))?;
+        self.host.upgrade().ok_or_else(node_is_down)?;
         self.snapshot.chunks().await
     }
 
     async fn chunk(&self, number: u64) -> Result<Bytes> {
+        // Fails if the node is gone.
         self.chunks().await?;
         self.snapshot.chunk(number).await
     }
@@ -195,7 +197,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Restores {
     All,
-    /// The oldest one and a random one. After any damage, all are restored anyway.
+    /// The oldest one and a random one. While [`World::red_is_justified`] is set, all are restored anyway.
     Sample,
 }
 
@@ -212,22 +214,27 @@ struct World {
     disk_copy: Option<MemoryDisk>,
     /// These states must be restorable while the signals are green.
     promised: Vec<State>,
-    /// The states since the signals were last green, which the next green check promises. `None` if they
-    /// have not been green since the node last lost or replaced its data.
+    /// The states that the next green check of settled copiers will promise. `None` from the start, or from a loss or
+    /// replacement of the node's data, until such a check: states in between are never promised.
     pending: Option<Vec<State>>,
     /// The state hashes at the end of the last [`World::settle`]. There are several, because the leader may append
     /// an entry of its own at any moment.
-    recent: Vec<[u8; 32]>,
-    /// Something has happened that justifies a red signal.
-    has_cause: bool,
-    /// Promised states may be gone for good, and a signal has said so.
-    was_told: bool,
+    recent_hashes: Vec<[u8; 32]>,
+    /// The archive was damaged, or a copier may have missed entries that the node has purged.
+    red_is_justified: bool,
+    /// Promised states may be gone for good, and a signal has told the operator so.
+    operator_was_warned: bool,
 }
 
 impl World {
     /// Draws a number below `limit`.
     fn below(&mut self, limit: u64) -> u64 {
         self.random.next_u64() % limit
+    }
+
+    /// Draws a position in a list of this length. Returns 0 for an empty list.
+    fn draw_position(&mut self, length: usize) -> usize {
+        self.below(length.max(1) as u64) as usize
     }
 
     fn host(&self) -> Rc<Host> {
@@ -239,13 +246,14 @@ impl World {
         State { time_us: meta.time_us, hash: meta.hash }
     }
 
-    /// Waits until the copiers have noticed everything, except perhaps the entries of the last two seconds.
+    /// Waits until the copiers are settled. They may still lack the entries of the last two seconds, so this records
+    /// the state hashes of that time.
     async fn settle(&mut self) {
         sleep(SETTLE_TIME - Duration::from_secs(2)).await;
-        self.recent.clear();
+        self.recent_hashes.clear();
         for _ in 0..20 {
             sleep(Duration::from_millis(100)).await;
-            self.recent.push(self.state().hash);
+            self.recent_hashes.push(self.state().hash);
         }
     }
 
@@ -255,7 +263,7 @@ impl World {
         processes.iter().flatten().map(|process| process.status.borrow().clone()).collect()
     }
 
-    /// Starts a copier, or kills it if it runs.
+    /// Starts the copier [`SERVICE`] or [`SECOND`], or kills it if it runs.
     fn toggle(&mut self, number: usize) {
         let backup = Rc::clone(&self.backup);
         let address = Rc::clone(&self.address);
@@ -312,7 +320,7 @@ impl World {
 
     /// Restores a random promised state to a new disk. Returns `None` if there is none, or if the archive lacks it.
     async fn restored_disk(&mut self) -> Option<MemoryDisk> {
-        let number = self.below(self.promised.len().max(1) as u64) as usize;
+        let number = self.draw_position(self.promised.len());
         let time_us = self.promised.get(number)?.time_us;
         let backup = &*self.backup;
         let mut chunks = Vec::new();
@@ -324,18 +332,22 @@ impl World {
         }
         let disk = MemoryDisk::new();
         let driver = Driver::simulation(self.random.next_u64(), 0);
-        new_cluster::restore(Arc::new(disk.clone()), &driver, 1, Chunks(chunks)).await.unwrap();
+        let node_id = 1;
+        new_cluster::restore(Arc::new(disk.clone()), &driver, node_id, Chunks(chunks))
+            .await
+            .unwrap();
         Some(disk.copy())
     }
 
-    /// Picks the object that a step will delete or damage, which justifies a red signal.
-    fn any_object(&mut self) -> Option<String> {
+    /// Picks the object that a step will delete or damage, and records that a red signal is justified.
+    fn pick_victim(&mut self) -> Option<String> {
         let paths = self.backup.store.paths("");
-        let path = paths.get(self.below(paths.len().max(1) as u64) as usize)?;
-        self.has_cause = true;
+        let path = paths.get(self.draw_position(paths.len()))?;
+        self.red_is_justified = true;
         Some(path.clone())
     }
 
+    /// Carries out a step.
     async fn take(&mut self, step: Step) {
         match step {
             Step::Commands => {
@@ -356,19 +368,7 @@ impl World {
                 }
                 self.start_node(disk).await;
             }
-            Step::PutDiskBack => {
-                let Some(disk) = self.disk_copy.as_ref().map(MemoryDisk::copy) else { return };
-                let end = self.host().last_entry();
-                self.kill_node().await;
-                // In half of the cases, pause the copiers until the new log is longer than the old one was.
-                let paused = if self.below(2) == 0 { Some(self.processes.take()) } else { None };
-                self.start_node(disk).await;
-                self.pending = None;
-                if let Some(paused) = paused {
-                    self.send_commands((end + 1).saturating_sub(self.host().last_entry())).await;
-                    self.processes.replace(paused);
-                }
-            }
+            Step::PutDiskBack => self.put_disk_back().await,
             Step::Restore => {
                 let Some(disk) = Box::pin(self.restored_disk()).await else { return };
                 self.kill_node().await;
@@ -376,28 +376,15 @@ impl World {
                 self.pending = None;
                 self.disk_copy = None;
             }
-            // With a damaged archive, a copier may not know which data to expect.
-            Step::EmptyCluster if !self.has_cause => {
-                let disk = self.kill_node().await;
-                self.start_node(MemoryDisk::new()).await;
-                call_at(&self.host(), b"a").await;
-                sleep(SETTLE_TIME).await;
-                assert!(
-                    self.statuses().iter().all(|status| status.newest.is_none()),
-                    "copies an empty cluster"
-                );
-                self.kill_node().await;
-                self.start_node(disk).await;
-            }
-            Step::EmptyCluster => {}
+            Step::EmptyCluster => self.run_empty_cluster().await,
             Step::DeleteObject => {
-                let Some(path) = self.any_object() else { return };
+                let Some(path) = self.pick_victim() else { return };
                 self.backup.store.objects.borrow_mut().remove(&path);
             }
             Step::DamageObject => {
-                let Some(path) = self.any_object() else { return };
+                let Some(path) = self.pick_victim() else { return };
                 let mut bytes = self.backup.store.objects.borrow()[&path].to_vec();
-                let position = self.below(bytes.len().max(1) as u64) as usize;
+                let position = self.draw_position(bytes.len());
                 if let Some(byte) = bytes.get_mut(position) {
                     *byte ^= 4;
                 }
@@ -405,19 +392,53 @@ impl World {
             }
             Step::EmptyArchive => {
                 self.backup.store.objects.borrow_mut().clear();
-                self.has_cause = true;
+                self.red_is_justified = true;
             }
         }
     }
 
+    async fn put_disk_back(&mut self) {
+        let Some(disk) = self.disk_copy.as_ref().map(MemoryDisk::copy) else { return };
+        let old_last_entry = self.host().last_entry();
+        self.kill_node().await;
+        // In half of the cases, pause the copiers until the new log is longer than the old one was.
+        let paused = if self.below(2) == 0 { Some(self.processes.take()) } else { None };
+        self.start_node(disk).await;
+        self.pending = None;
+        if let Some(paused) = paused {
+            let missing_entries = (old_last_entry + 1).saturating_sub(self.host().last_entry());
+            self.send_commands(missing_entries).await;
+            self.processes.replace(paused);
+        }
+    }
+
+    /// Replaces the cluster with an empty one for a while, and checks that no copier copies it.
+    async fn run_empty_cluster(&mut self) {
+        // With a damaged archive, a copier may not know which data to expect.
+        if self.red_is_justified {
+            return;
+        }
+        let disk = self.kill_node().await;
+        self.start_node(MemoryDisk::new()).await;
+        call_at(&self.host(), b"a").await;
+        sleep(SETTLE_TIME).await;
+        assert!(
+            self.statuses().iter().all(|status| status.newest.is_none()),
+            "copies an empty cluster"
+        );
+        self.kill_node().await;
+        self.start_node(disk).await;
+    }
+
     /// Returns those of `states` that cannot be restored, with their errors. Panics if one restores to wrong data,
-    /// unless a signal has warned of that.
-    async fn lost(&self, states: &[State]) -> Vec<(State, Error)> {
+    /// unless the operator was warned.
+    async fn unrestorable(&self, states: &[State]) -> Vec<(State, Error)> {
         let mut lost = Vec::new();
         for state in states {
             match Box::pin(self.backup.restore(Point::Time(state.time_us..=state.time_us))).await {
                 Ok(hash) if hash == state.hash => {}
-                Ok(_) if self.was_told => lost.push((*state, is_down(()))),
+                // The error is only a placeholder: after a warning, no assertion shows it.
+                Ok(_) if self.operator_was_warned => lost.push((*state, node_is_down())),
                 Ok(_) => panic!("{state:?} restores to other data"),
                 Err(error) => lost.push((*state, error)),
             }
@@ -427,13 +448,14 @@ impl World {
 
     /// Checks the two rules of this file. `is_settled` says that the copiers have had the time to notice everything.
     async fn check(&mut self, is_settled: bool, restores: Restores) {
-        // A promise ends shortly before the retention does.
+        // A promise ends six minutes before the retention does.
         let oldest_us = self.backup.driver.wall_us() - KEEP.as_micros() as u64 + HOUR_US / 10;
         self.promised.retain(|state| state.time_us >= oldest_us);
 
         // Read the signals.
         let statuses = self.statuses();
-        let verified = self.backup.verify(true).await;
+        let from_each_snapshot = true;
+        let verified = self.backup.verify(from_each_snapshot).await;
         let has_gaps = statuses.iter().any(|status| !status.losses.is_empty());
         let is_green = verified.is_ok() && !has_gaps;
         println!(
@@ -441,54 +463,81 @@ impl World {
             verified.as_ref().map(|verified| verified.last)
         );
 
-        // A red signal needs a cause, and a loss that `verify` finds must show in the metrics too.
         if !is_green {
-            let is_purged = self.has_short_log
-                && matches!(verified, Ok(_) | Err(Error::Lost(_) | Error::Damaged { .. }));
-            assert!(self.has_cause || is_purged, "red without a cause: {verified:?} {statuses:?}");
-            self.has_cause = true;
-            // A process that starts without the record cannot know what was promised.
-            let record = self.backup.store.objects.borrow().get("record").cloned();
-            let is_record = |error: &Error| error.to_string().starts_with("record");
-            self.was_told |= record.is_none() || verified.as_ref().is_err_and(is_record);
-            if is_settled && matches!(verified, Err(Error::Lost(_))) && !self.was_told {
-                assert!(
-                    statuses.iter().all(|status| !status.losses.is_empty()),
-                    "the metrics hide a loss"
-                );
-            }
+            self.check_red(&verified, &statuses, is_settled);
             return;
         }
 
-        // The signals are green. Settled copiers must be up to date, and the pending states become promised.
-        if is_settled && !statuses.is_empty() {
-            for status in &statuses {
-                let age = status.newest.map(|newest| newest.age(&self.backup.driver));
-                assert!(age.is_some_and(|age| age < SETTLE_TIME), "does not copy: {status:?}");
-            }
-            let newest = Box::pin(self.backup.restore(Point::Newest)).await.unwrap();
-            self.recent.push(self.state().hash);
-            assert!(self.recent.contains(&newest), "the newest state is not the cluster's");
+        let has_settled_copiers = is_settled && !statuses.is_empty();
+        if has_settled_copiers {
+            self.check_copiers_are_up_to_date(&statuses).await;
             let pending = self.pending.replace(Vec::new()).unwrap_or_default();
             self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
         }
-
-        // The promised states must restore, unless a signal has reported their loss.
-        let mut states = self.promised.clone();
-        if restores == Restores::Sample && !self.has_cause && !states.is_empty() {
-            states = vec![states[0], states[self.below(states.len() as u64) as usize]];
-        }
-        let lost = self.lost(&states).await;
-        assert!(lost.is_empty() || self.was_told, "green, but lost: {lost:?}");
-        self.promised.retain(|state| lost.iter().all(|(other, _)| other.hash != state.hash));
-        if is_settled && !statuses.is_empty() {
+        self.check_promised_states(restores).await;
+        if has_settled_copiers {
             // Earlier damage does not excuse a later red signal.
-            self.has_cause = false;
-            self.was_told = false;
+            self.red_is_justified = false;
+            self.operator_was_warned = false;
         }
     }
 
-    /// Acts as an operator who follows the manual, until the signals are green: deletes damaged objects, and accepts losses.
+    /// Checks that a red signal has a cause, and that a loss which `verify` finds shows in the metrics too.
+    fn check_red(
+        &mut self,
+        verified: &Result<Verified>,
+        statuses: &[CopyStatus],
+        is_settled: bool,
+    ) {
+        let may_be_purged = self.has_short_log
+            && matches!(verified, Ok(_) | Err(Error::Lost(_) | Error::Damaged { .. }));
+        assert!(
+            self.red_is_justified || may_be_purged,
+            "red without a cause: {verified:?} {statuses:?}"
+        );
+        self.red_is_justified = true;
+
+        // The object `record` says what the archive should have. If it is missing or damaged, a copier cannot know what
+        // was promised. The signals may then turn green although states are lost, so this red one is the warning.
+        let has_record = self.backup.store.objects.borrow().contains_key("record");
+        let is_about_record = |error: &Error| error.to_string().starts_with("record");
+        if !has_record || verified.as_ref().is_err_and(is_about_record) {
+            self.operator_was_warned = true;
+        }
+
+        let verify_found_loss = matches!(verified, Err(Error::Lost(_)));
+        if is_settled && verify_found_loss && !self.operator_was_warned {
+            assert!(
+                statuses.iter().all(|status| !status.losses.is_empty()),
+                "the metrics hide a loss"
+            );
+        }
+    }
+
+    /// Checks that each copier has copied recently, and that the archive's newest state is that of the cluster.
+    async fn check_copiers_are_up_to_date(&mut self, statuses: &[CopyStatus]) {
+        for status in statuses {
+            let age = status.newest.map(|newest| newest.age(&self.backup.driver));
+            assert!(age.is_some_and(|age| age < SETTLE_TIME), "does not copy: {status:?}");
+        }
+        let newest = Box::pin(self.backup.restore(Point::Newest)).await.unwrap();
+        self.recent_hashes.push(self.state().hash);
+        assert!(self.recent_hashes.contains(&newest), "the newest state is not the cluster's");
+    }
+
+    /// Checks that the promised states restore. If the operator was warned, those that do not are no longer promised.
+    async fn check_promised_states(&mut self, restores: Restores) {
+        let mut states = self.promised.clone();
+        if restores == Restores::Sample && !self.red_is_justified && !states.is_empty() {
+            states = vec![states[0], states[self.draw_position(states.len())]];
+        }
+        let lost = self.unrestorable(&states).await;
+        assert!(lost.is_empty() || self.operator_was_warned, "green, but lost: {lost:?}");
+        self.promised.retain(|state| lost.iter().all(|(other, _)| other.hash != state.hash));
+    }
+
+    /// Acts as an operator who follows the manual: deletes damaged objects and accepts losses, until the signals are
+    /// green.
     async fn repair(&mut self) {
         if self.processes.borrow()[SERVICE].is_none() {
             self.toggle(SERVICE);
@@ -501,7 +550,7 @@ impl World {
                     println!("    deleting {object}");
                     // A damaged snapshot is deleted with all its parts, whose names differ only after the last `-`.
                     let prefix: &str = match object.rsplit_once('-') {
-                        Some((upload, _)) if object.contains("/snapshots/") => upload,
+                        Some((snapshot, _)) if object.contains("/snapshots/") => snapshot,
                         _ => &object,
                     };
                     let objects = &self.backup.store.objects;
@@ -509,7 +558,7 @@ impl World {
                 }
                 _ => self.backup.reader().await.accept_losses().await.unwrap(),
             }
-            self.was_told = true;
+            self.operator_was_warned = true;
         }
         panic!("stays red: {:?} {:?}", self.backup.verify(true).await, self.statuses());
     }
@@ -532,7 +581,8 @@ impl World {
         self.take(Step::CopyDisk).await;
         self.toggle(SERVICE);
         self.settle().await;
-        self.check(true, Restores::Sample).await;
+        let is_settled = true;
+        self.check(is_settled, Restores::Sample).await;
 
         for number in 1..=steps {
             // Damage excuses any red signal, and so could hide a bug. Therefore it comes only in the second half.
@@ -552,8 +602,9 @@ impl World {
                 sleep(pause).await;
             }
             Box::pin(self.check(is_settled, Restores::Sample)).await;
-            if number == steps || (self.has_cause && self.below(3) == 0) {
+            if number == steps || (self.red_is_justified && self.below(3) == 0) {
                 self.repair().await;
+                // `repair` ends with settled copiers.
                 Box::pin(self.check(true, Restores::All)).await;
             }
         }
@@ -564,6 +615,7 @@ impl World {
 /// Runs one history. Every second seed has an encrypted archive, and every third one a short log.
 async fn run_history(seed: u64, steps: usize) {
     println!("QUORATE_SEED={seed}");
+    // The clock starts in the year 2024.
     let mut backup = Backup::at(480_000 * HOUR_US);
     backup.policy.keep = Some(KEEP);
     backup.store.latency.set(Duration::from_millis(20));
@@ -581,9 +633,9 @@ async fn run_history(seed: u64, steps: usize) {
         disk_copy: None,
         promised: Vec::new(),
         pending: None,
-        recent: Vec::new(),
-        has_cause: false,
-        was_told: false,
+        recent_hashes: Vec::new(),
+        red_is_justified: false,
+        operator_was_warned: false,
     };
 
     let processes = Rc::clone(&world.processes);
@@ -599,6 +651,7 @@ async fn run_history(seed: u64, steps: usize) {
     .await;
 }
 
+/// Runs `count` histories, from the seed `first` on.
 async fn run_histories(first: u64, count: u64) {
     let variable = |name| env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     let first = variable("QUORATE_SEED").unwrap_or(first);

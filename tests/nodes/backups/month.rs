@@ -1,5 +1,7 @@
 //! Tests that the archive of a busy cluster stays cheap to list after a month, because the copier merges small segments.
 //!
+//! The *copier* is the process of `quorate backup run`. It stores each batch of new log entries as a *segment*.
+//!
 //! No node could write a month of entries in the time of a test. So the copier reads from a fake cluster that makes them up.
 
 use std::cell::RefCell;
@@ -91,23 +93,27 @@ impl SourceSnapshot for OneChunk {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn month_of_a_busy_cluster_is_listed_in_under_ten_requests() {
+    // The clock starts in the year 2024.
     let mut backup = Backup::at(20_000 * DAY_US);
     backup.policy.interval = Duration::from_secs(5);
     backup.policy.review_interval = Duration::from_secs(600);
     backup.policy.keep = None;
 
-    // First 32 days with a segment every four minutes: the copier asks every 5 s, and the clock jumps by 235 s more.
+    // First 32 days with a segment every four minutes, which is 15 in an hour. The copier asks every 5 s, and each
+    // request moves the wall clock ahead by another 235 s.
     let clock = backup.driver.clone();
     let times = RefCell::new(vec![backup.driver.wall_us(); 2]);
     let mut busy = BusyCluster { clock, jump_us: 235_000_000, times };
     let segments = 32 * 24 * 15;
-    backup.copy(&busy, segments * 5).await;
+    let run_seconds = segments * 5;
+    backup.copy(&busy, run_seconds).await;
 
     // Then two hours with a segment every five seconds.
     busy.jump_us = 0;
     backup.copy(&busy, 2 * 3600).await;
 
-    // Count the requests that a reader needs. The default retention has kept 30 days.
+    // Count the requests that a reader needs to find the `span` of entries and times that the archive covers. The
+    // default retention has kept 30 days.
     backup.store.requests.set(0);
     let span = backup.newest().await;
     let requests = backup.store.requests.get();

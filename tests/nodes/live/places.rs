@@ -1,7 +1,10 @@
-//! Tests what a node knows about partitions: it checks the place that a client expects, and recognises the calls of relays.
+//! Tests what a node knows about partitions: it checks the place that a client expects, and recognises the calls of
+//! relays.
 //!
-//! A cluster's *place* is its service, its partition number, and the number of partitions. The module library stores it under
-//! a reserved key, which the node reads. Here, a minimal module writes that key. The three nodes are in memory.
+//! A cluster's *place* is its service, its partition number, and the number of partitions. The module library stores it
+//! under a reserved key, which the node reads. Here, a minimal module writes that key. The three nodes are in memory.
+//!
+//! A *relay* carries messages between partitions, with reserved calls whose names begin with `quorate.`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +25,8 @@ const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
 /// Returns a module that stores the payload of each command as its place, and answers everything with its version.
 ///
-/// Its input has a header of 62 bytes, in which the byte 53 is 1 for a command.
+/// Its input has a header of 62 bytes, in which the byte 53 is 1 for a command. The result 2 means the two bytes at
+/// address 0, which say success and the version.
 fn module(version: u8) -> Vec<u8> {
     let source = format!(
         r#"(module
@@ -57,6 +61,7 @@ async fn start() -> Cluster {
 async fn rejection(cluster: &Cluster, place: &str) -> Option<String> {
     let mut client = cluster.connect().await;
     let key = leader(cluster).await.driver.random();
+    // The timeout 0 means the default.
     match client.ask(creation(key, 0, &[(PLACE_CAPABILITY, place)])).await {
         ServerMessage::SessionCreated { .. } => None,
         ServerMessage::SessionRejected {
@@ -169,8 +174,11 @@ async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
         client.answer().await;
     }
 
-    // Only the two ordinary calls differ. The first dry run replays the command from the log. After the flush,
-    // the second one repeats it from the sample.
+    // A dry run sends recent calls to both versions of the module. Version 2 answers each of them differently, but the
+    // report must count only the two ordinary calls.
+    //
+    // The first dry run *replays* the command on the state of the last flush. Then the node flushes again, so the
+    // second dry run can only *repeat* the command on the newest state.
     for (commands, repeated) in [(1, 0), (0, 1)] {
         let modules = host.group.modules();
         let report = modules.dry_run(module(2), Mode::Auto, Vec::new(), Duration::from_secs(10));

@@ -100,7 +100,7 @@ async fn visitors_have_their_own_memory() {
     let now = host.driver.now();
     live.catch_up().await;
 
-    // Use up the memory for visitors, which is 64 MiB.
+    // Use up the 64 MiB of memory for visitors, with 1 MiB for one query at a time.
     let reserve = || live.reserve(&Share::of_visitor(now), 1 << 20, 1);
     let all: Vec<_> = std::iter::from_fn(reserve).take(100).collect();
     assert_eq!(all.len(), 64);

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use super::{ClientPort, DEADLINE};
 
 impl ClientPort {
+    /// Opens a connection. `caller` is the authenticated client, or `None` for an anonymous one.
     pub async fn connect_as(&self, caller: Option<Caller>) -> ClientConnection {
         let (frames, incoming) = mpsc::unbounded_channel();
         let id = self.accept(move |frame| drop(frames.send(frame)));
@@ -28,7 +29,9 @@ impl ClientPort {
 /// The client's end of a connection.
 pub struct ClientConnection {
     pub id: ConnectionId,
+    /// The frames from the node. `None` means that the node has closed the connection.
     incoming: mpsc::UnboundedReceiver<Option<Bytes>>,
+    /// Events for the gateway.
     events: mpsc::Sender<ClientSocketEvent>,
 }
 
@@ -36,18 +39,21 @@ pub struct ClientConnection {
 pub struct SessionCredentials {
     pub session: SessionId,
     pub secret: SessionSecret,
+    /// Grows with each new connection of the session.
     pub generation: Generation,
 }
 
 impl SessionCredentials {
-    /// Returns the message that continues the session.
+    /// Returns the message that continues the session. `received` is the newest server request, a message that the
+    /// module has pushed, that the client has seen.
     pub fn continuation(&self, received: Option<ReceivedRequest>) -> ClientMessage {
         let Self { session, secret, .. } = *self;
         ClientMessage::ContinueSession { session, secret, nonce: nonce(2), received }
     }
 }
 
-/// Returns the message that creates a session. A timeout of 0 means the default.
+/// Returns the message that creates a session. A repeat with the same `key` gets the same session. A timeout of 0 means
+/// the default.
 pub fn creation(key: [u8; 16], timeout_ms: u32, capabilities: &[(&str, &str)]) -> ClientMessage {
     let capabilities = capabilities.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
     let creation_key = CreationKey(key);
@@ -66,6 +72,7 @@ pub fn rejection(answer: ServerMessage) -> RejectReason {
     reason
 }
 
+/// Returns a nonce, which the node repeats in its answer. The value is arbitrary, but must not be 0.
 pub fn nonce(n: i64) -> Nonce {
     Nonce::new(n).unwrap()
 }
@@ -150,7 +157,8 @@ impl ClientConnection {
         loop {
             match self.incoming.try_recv() {
                 Ok(Some(frame)) if is_topology_change(&frame) => {}
-                other => return other.is_err(),
+                Ok(_) => return false,
+                Err(_) => return true,
             }
         }
     }
@@ -188,6 +196,7 @@ impl ClientConnection {
         assert!(matches!(response, ServerMessage::SessionContinued { .. }), "{response:?}");
     }
 
+    /// Sends a command without waiting. The client never confirms a response, so the cluster keeps all of them.
     pub async fn command(&self, request: u64, payload: Vec<u8>) {
         self.send(ClientMessage::Command {
             request: RequestId(request),
@@ -205,7 +214,7 @@ impl ClientConnection {
         }
     }
 
-    /// Receives the next answer to a query. Returns its correlation and outcome.
+    /// Receives the next answer to a query. Returns its correlation, the id that the query had, and its outcome.
     pub async fn answer(&mut self) -> (u64, Outcome) {
         match self.next().await {
             ServerMessage::QueryResponse { correlation, outcome, .. } => (correlation, outcome),
@@ -221,8 +230,8 @@ impl ClientConnection {
         outcome
     }
 
-    /// Waits until the gateway has processed all earlier messages. A keep-alive is answered at
-    /// once.
+    /// Waits until the gateway has processed all earlier messages, by sending a keep-alive. Panics if any other message
+    /// arrives before its answer.
     pub async fn settle(&mut self) {
         self.send(ClientMessage::KeepAlive { timestamp: 99 }).await;
         assert_eq!(self.next().await, ServerMessage::KeepAliveResponse { timestamp: 99 });

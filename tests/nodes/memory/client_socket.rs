@@ -1,7 +1,7 @@
 //! The client port of a node in memory, which replaces the ZeroMQ listener.
 //!
-//! The gateway sends frames through [`MemoryClientSocket`]. Tests use the other side, [`ClientPort`], to add connections
-//! and to pass their events to the gateway.
+//! The gateway sends frames through [`MemoryClientSocket`]. Tests use the other side, [`ClientPort`], to add
+//! connections and to pass their events to the gateway.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Clusters of three nodes in memory.
+//! A cluster of nodes in memory, which most tests in `tests/nodes/` start. It has three nodes with the module kv,
+//! unless a test changes that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,19 +23,20 @@ type Configure = Box<dyn Fn(NodeId, &mut NodeSetup)>;
 
 pub const NODES: NodeId = 3;
 
+/// The errors after which a change of the members is repeated: the leader is not ready for it, or another node leads.
+const TRANSIENT_ERRORS: [&str; 2] = ["busy", "not-leader"];
+
 pub struct Cluster {
     /// The running nodes.
     pub hosts: BTreeMap<NodeId, Host>,
     pub network: Network,
-    /// Changes the setup of a node at each start.
     configure: Configure,
 }
 
 impl Cluster {
     /// Returns a cluster in which no node runs.
     pub fn new(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
-        let (hosts, network) = (BTreeMap::new(), Network::default());
-        Self { hosts, network, configure: Box::new(configure) }
+        Self { hosts: BTreeMap::new(), network: Network::default(), configure: Box::new(configure) }
     }
 
     /// Starts all nodes, and waits until they are ready.
@@ -64,7 +66,8 @@ impl Cluster {
         for host in cluster.hosts.values() {
             host.ready().await;
         }
-        // The membership plan is the last entry that a new cluster writes by itself.
+        // The membership plan, the replicated list of intended members, is the last entry that a new cluster writes by
+        // itself.
         wait_until("there is a membership plan", || {
             let plan = |host: &Host| query::membership_plan(&*host.group.state().view());
             cluster.hosts.values().all(|host| plan(host).unwrap().is_some())
@@ -113,7 +116,7 @@ impl Cluster {
         failed
     }
 
-    /// Invites a new node, and starts it with an empty disk. Returns its id.
+    /// Invites a new node, which may replace an existing one, and starts it with an empty disk. Returns its id.
     pub async fn join(&mut self, replaces: Option<NodeId>) -> NodeId {
         let token = self.invite(replaces).await;
         let node = token.node;
@@ -131,28 +134,27 @@ impl Cluster {
         cluster
     }
 
-    /// Removes a node from the cluster. Returns the code of the refusal.
+    /// Asks the leader to remove a node, and does not wait until it is gone. The error is the code of a refusal.
     pub async fn remove(&self, node: NodeId) -> Result<(), String> {
         loop {
             let leader = self.leader().await;
             let removed = self.hosts[&leader].group.members().remove(node).await;
             match removed.map_err(|error| error.code().to_owned()) {
-                Err(code) if ["busy", "not-leader"].contains(&code.as_str()) => {}
+                Err(code) if TRANSIENT_ERRORS.contains(&code.as_str()) => {}
                 result => return result,
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Returns a token for a new node.
+    /// Returns a join token for a new node.
     pub async fn invite(&self, replaces: Option<NodeId>) -> JoinToken {
         loop {
             let leader = self.leader().await;
             let invited = self.hosts[&leader].group.members().invite(replaces).await;
             match invited {
                 Ok(invitation) => return invitation.join.parse().unwrap(),
-                // The cluster has just begun, or another node leads.
-                Err(error) => assert!(["busy", "not-leader"].contains(&error.code()), "{error:?}"),
+                Err(error) => assert!(TRANSIENT_ERRORS.contains(&error.code()), "{error:?}"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -179,6 +181,7 @@ impl Cluster {
         self.leader_other_than(None).await
     }
 
+    /// Waits until a node other than `old` leads and serves clients.
     pub async fn new_leader(&self, old: NodeId) -> NodeId {
         self.leader_other_than(Some(old)).await
     }
@@ -206,6 +209,7 @@ impl Cluster {
         panic!("node {node} never becomes leader");
     }
 
+    /// Returns the running node with the lowest id, apart from `leader`.
     pub fn follower(&self, leader: NodeId) -> NodeId {
         *self.hosts.keys().find(|node| **node != leader).unwrap()
     }
@@ -215,11 +219,12 @@ impl Cluster {
         self.connect_with(None).await
     }
 
-    /// Connects to the leader as a client with a key.
+    /// Connects to the leader as an authenticated client.
     pub async fn connect_as(&self, caller: Caller) -> ClientConnection {
         self.connect_with(Some(caller)).await
     }
 
+    /// Waits for a leader, and connects to it. `None` is an anonymous client.
     pub async fn connect_with(&self, caller: Option<Caller>) -> ClientConnection {
         let leader = self.leader().await;
         self.hosts[&leader].clients.connect_as(caller).await
@@ -227,7 +232,7 @@ impl Cluster {
 
     /// Creates a session with a timeout of one hour.
     pub async fn create_session(&self) -> (ClientConnection, SessionCredentials) {
-        // A restarted leader serves at once, and may lose an election that has already begun.
+        // Repeat if the leader changes. A restarted leader serves at once, but may then lose a running election.
         for _ in 0..100 {
             let mut client = self.connect().await;
             match client.ask(creation([1; 16], 3_600_000, &[])).await {

@@ -1,8 +1,8 @@
 //! Simulates TCP connections over the network in memory.
 //!
-//! A connection is two pipes, one in each direction. A pipe delivers its packets in order, each after a random latency. A lost
-//! packet is only late, as if it were retransmitted. While the link is cut, the pipe stalls. If that lasts too long, or if a
-//! test says so, the connection breaks for good, in both directions.
+//! A connection is two pipes, one in each direction. A pipe delivers its packets in order, each after a random latency.
+//! A lost packet is only late, as if it were retransmitted. While the link is cut, the pipe stalls. If that lasts too
+//! long, or if a test says so, the connection breaks for good, in both directions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -148,11 +148,11 @@ impl PipeReceiver {
     }
 
     async fn next_packet(&mut self) -> Option<Packet> {
-        let (at, packet) = self.packets.recv().await?;
-        tokio::time::sleep_until(at).await;
-        let stalled = Instant::now();
+        let (arrival, packet) = self.packets.recv().await?;
+        tokio::time::sleep_until(arrival).await;
+        let stalled_since = Instant::now();
         while self.network.is_cut(self.from, self.to) {
-            if stalled.elapsed() > STALL_MAX {
+            if stalled_since.elapsed() > STALL_MAX {
                 self.broken.set();
                 return None;
             }

@@ -1,4 +1,7 @@
-//! Faults of the modules on one node.
+//! Makes the WebAssembly engine of one node fail on request.
+//!
+//! [`FaultyModules`] wraps the real engine (`NodeSetup::inject`). The test keeps the [`ModuleFaults`], and changes them
+//! while the node runs.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -13,15 +16,16 @@ use quorate_core::state::Fault;
 pub struct ModuleFaults {
     /// Calls with this text in their input panic.
     pub panic_text: Mutex<Option<&'static [u8]>>,
-    /// Calls whose input ends with the first text get the second text instead.
+    /// With `[old, new]`, an input that ends with `old` reaches the module with `new` at its end instead.
     pub replaced_input: Mutex<Option<[&'static [u8]; 2]>>,
-    /// This module is rejected, as by a release with other rules.
+    /// The module with this code is rejected, as by a release with stricter rules.
     pub rejected_code: Mutex<Option<Vec<u8>>>,
     /// Number of instantiations that fail.
     pub instance_faults: AtomicU32,
     /// Number of compilations that fail.
     pub compile_faults: AtomicU32,
-    /// Newest engine level of this node. 0 means the level of the engine.
+    /// The highest engine level, a version of the engine's behaviour, that this node claims to support. 0 means the
+    /// real one.
     pub level_max: AtomicU32,
     is_blocked: Mutex<bool>,
     unblocked: Condvar,
@@ -38,6 +42,11 @@ impl ModuleFaults {
     pub fn block_calls(&self, is_blocked: bool) {
         *self.is_blocked.lock().unwrap() = is_blocked;
         self.unblocked.notify_all();
+    }
+
+    fn wait_while_blocked(&self) {
+        let is_blocked = self.is_blocked.lock().unwrap();
+        drop(self.unblocked.wait_while(is_blocked, |is_blocked| *is_blocked));
     }
 }
 
@@ -108,13 +117,12 @@ impl Instance for FaultyInstance {
             let has_text = input.windows(text.len()).any(|window| window == text);
             assert!(!has_text, "the engine is broken");
         }
-        let is_blocked = self.faults.is_blocked.lock().unwrap();
-        drop(self.faults.unblocked.wait_while(is_blocked, |is_blocked| *is_blocked));
+        self.faults.wait_while_blocked();
         let replaced_input = *self.faults.replaced_input.lock().unwrap();
         let input = match replaced_input {
-            Some([before, after]) if input.ends_with(before) => {
-                let start = &input[..input.len() - before.len()];
-                &[start, after].concat()
+            Some([old, new]) if input.ends_with(old) => {
+                let start = &input[..input.len() - old.len()];
+                &[start, new].concat()
             }
             _ => input,
         };

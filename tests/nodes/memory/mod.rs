@@ -1,5 +1,7 @@
 //! Nodes without sockets and files. Disks and network are in memory, and the clock advances only
 //! when all tasks wait.
+//!
+//! A [`Host`] is one running node, and a [`Cluster`] has several. Their default module is kv, a key-value store.
 #![allow(unreachable_pub, reason = "modules of a test")]
 
 mod client;
@@ -47,15 +49,17 @@ pub const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 
 /// Longest time to wait, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(600);
+/// The wall clock at the start of a node: 2023-11-14, in microseconds since the Unix epoch.
 const WALL_US: u64 = 1_700_000_000_000_000;
 
 impl NodeSetup {
     /// Returns the setup of a node with the module kv, in a cluster with the nodes 1 to `nodes`.
     fn with_kv(node: NodeId, nodes: NodeId, disk: MemoryDisk, network: &Network) -> Self {
-        // Each start needs another seed, because an emptied data directory gets a new random
+        // Each start needs a different seed, because an emptied data directory gets a new random
         // identity.
         static STARTS: AtomicU64 = AtomicU64::new(0);
         let driver = Driver::simulation(STARTS.fetch_add(1, Ordering::Relaxed), WALL_US);
+        // Any fixed seed makes the election timeouts of openraft repeatable.
         seed_thread(7);
         let mut settings = start::settings(node, nodes);
         settings.gateway.accepts_version_1 = true;
@@ -63,14 +67,14 @@ impl NodeSetup {
         Self::new(settings, driver, disk, network, shared_engine(), genesis)
     }
 
-    /// Makes the modules of this node fail.
+    /// Wraps the modules of this node, so that they fail as `faults` says.
     pub fn inject(&mut self, faults: &Arc<ModuleFaults>) {
         let modules = Arc::clone(&self.environment.modules);
         self.environment.modules = Arc::new(FaultyModules { modules, faults: Arc::clone(faults) });
     }
 
-    /// Uses version 1 of the module tally as the first module. The node gets its own engine and
-    /// module log.
+    /// Replaces kv with tally, a module that counts names, in version 1 and state version 1. The node gets its own
+    /// engine, and so its own log of what modules print.
     pub fn use_tally(&mut self) {
         let (engine, module_log) = engine(self.environment.driver.clone());
         let module = Tally::new(1, 1).wasm();
@@ -81,6 +85,7 @@ impl NodeSetup {
     }
 }
 
+/// Creates an engine, and the log that collects what its modules print.
 fn engine(driver: Driver) -> (Arc<Engine>, ModuleLog) {
     let log = ModuleLog::new(driver);
     let engine = Engine::new(quorate_engine::Config::default()).unwrap();
@@ -93,17 +98,20 @@ fn shared_engine() -> (Arc<Engine>, ModuleLog) {
     ENGINE.get_or_init(|| engine(Driver::simulation(0, WALL_US))).clone()
 }
 
+/// Returns the limits with which test clusters start.
 pub fn limits() -> Limits {
     Limits { session_timeout_ms: 10_000, session_timeout_min_ms: 1_000, ..Limits::default() }
 }
 
 /// A running node.
 pub struct Host {
+    /// The whole node, apart from its sockets.
     pub group: RaftGroup,
     /// Address for other nodes.
     pub address: String,
     pub disk: MemoryDisk,
     pub metrics: Arc<Metrics>,
+    /// The node's clock, tasks and threads.
     pub driver: Driver,
     clients: ClientPort,
 }
@@ -133,6 +141,7 @@ impl Host {
         Ok(host)
     }
 
+    /// Waits until the node is ready. Panics after the deadline.
     pub async fn ready(&self) {
         let ready = tokio::time::timeout(DEADLINE, self.group.ready());
         ready.await.expect("the node becomes ready");
@@ -201,12 +210,12 @@ impl Host {
     }
 }
 
-/// Returns the payload of a response of the module kv.
+/// Returns the payload with which the module kv reports that a key has this value.
 pub fn found(value: &str) -> Vec<u8> {
     quorate_tests::kv::value(Some(value))
 }
 
-/// Returns the outcome of a command that reads a key.
+/// Like [`found`], as the outcome of a command that reads the key.
 pub fn value(value: &str) -> Outcome {
     Outcome::Success { payload: found(value) }
 }

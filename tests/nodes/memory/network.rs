@@ -3,9 +3,9 @@
 //! The network has two modes. The default one is *instant*: messages take no time, and only the faults that a test sets
 //! disturb them. The *random* one, [`Network::random`], draws latencies and losses from a seed.
 //!
-//! This file holds the state, and decides what happens to each message. `transport.rs` builds the calls between nodes on it,
-//! and `connection.rs` the connections. A cut link loses calls. A connection over a cut link stalls, and breaks if the cut is
-//! long. Calls from and to an isolated node time out at once.
+//! This file holds the state, and decides what happens to each message. `transport.rs` builds the calls between nodes
+//! on it, and `connection.rs` the connections. A cut link loses calls. A connection over a cut link stalls, and breaks
+//! if the cut is long. Calls from and to an isolated node time out at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,7 +43,7 @@ impl fmt::Display for Party {
     }
 }
 
-/// Clones share the network.
+/// A handle to the network. Clones share its state.
 #[derive(Clone, Default)]
 pub struct Network(Arc<Mutex<State>>);
 
@@ -66,15 +66,16 @@ struct State {
     link_faults: LinkFaults,
     /// Nodes that accept messages but never answer.
     hung: BTreeSet<u64>,
+    /// Nodes whose calls, in both directions, time out at once.
     isolated: BTreeSet<u64>,
     /// Connections from the first of these nodes to the second are refused.
     refused: BTreeSet<(u64, u64)>,
     /// Nodes whose appends are lost.
     without_appends: BTreeSet<u64>,
-    /// Answers to appends are delayed from the first of these nodes to the second.
-    delayed: watch::Sender<BTreeSet<(u64, u64)>>,
-    /// Number of times that the open streams of appends to each node were stalled.
-    stalls: BTreeMap<u64, u32>,
+    /// Pairs of a follower and a leader. The follower's answers to the leader's appends are held back.
+    delayed_answers: watch::Sender<BTreeSet<(u64, u64)>>,
+    /// Number of calls of [`Network::stall_streams`], by node.
+    stall_counts: BTreeMap<u64, u32>,
     /// All calls of this kind are lost.
     lost_calls: Option<Kind>,
     /// The next response to a call of this kind is lost.
@@ -82,11 +83,11 @@ struct State {
     /// The next call of this kind arrives twice.
     repeated_call: Option<Kind>,
 
-    /// Number of calls of each kind that have arrived.
+    /// Number of calls that have arrived, by `Kind as u8`.
     calls: BTreeMap<u8, u32>,
     snapshot_calls: watch::Sender<SnapshotCalls>,
-    /// Last node that granted a vote.
-    vote_granted: watch::Sender<u64>,
+    /// Last node that granted a vote, or 0 before the first vote.
+    last_voter: watch::Sender<u64>,
     check_vote: Option<VoteCheck>,
 }
 
@@ -103,7 +104,7 @@ pub struct SnapshotCalls {
 pub struct LinkFaults {
     /// Share of the messages that are lost. A connection sends a lost message again.
     pub loss_percent: u32,
-    /// Range of the additional latency of each message.
+    /// Lower and upper bound of the additional latency of each message.
     pub delay_ms: (u64, u64),
     /// Share of the calls that arrive twice.
     pub duplicate_percent: u32,
@@ -129,6 +130,7 @@ impl fmt::Debug for Network {
 }
 
 impl Network {
+    /// Creates a network that draws its latencies and losses from `random`. `check_vote` sees each granted vote.
     pub fn random(random: ChaCha12Rng, check_vote: VoteCheck) -> Self {
         let state =
             State { random: Some(random), check_vote: Some(check_vote), ..State::default() };
@@ -144,10 +146,10 @@ impl Network {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a running node, which listens at a raft address.
+    /// Adds a running node, which listens at a raft address: the address for calls from other nodes.
     pub fn attach(&self, address: &str, listener: Listener) {
         let mut state = self.state();
-        // The successor in a seat has the address of the former node.
+        // A node that has lost its disk returns with a new id at its old address.
         state.addresses.retain(|_, known| known != address);
         state.addresses.insert(listener.node, address.to_owned());
         state.listeners.insert(address.to_owned(), listener);
@@ -166,7 +168,7 @@ impl Network {
         state.listeners.get(state.addresses.get(&node)?).cloned()
     }
 
-    /// Returns the node that accepts calls of the node `from` at an address.
+    /// Returns the node at an address. Returns `None` if no node runs there, or if it refuses the node `from`.
     pub(super) fn listener(&self, from: u64, address: &str) -> Option<Listener> {
         let State { listeners, refused, .. } = &*self.state();
         listeners.get(address).filter(|to| !refused.contains(&(from, to.node))).cloned()
@@ -195,6 +197,7 @@ impl Network {
     pub(super) fn add_connection(&self, from: Party, to: Party) -> BreakSignal {
         let broken = BreakSignal::default();
         let connections = &mut self.state().connections;
+        // Forget the connections that have ended: only this list still has their signals.
         connections.retain(|(_, _, broken)| broken.is_shared());
         connections.push((from, to, broken.clone()));
         broken
@@ -222,7 +225,8 @@ impl Network {
         self.state().cuts.remove(&(from, to));
     }
 
-    /// Removes the faults of links and nodes. Faults for a kind of call, such as [`Self::lose_calls`], stay.
+    /// Removes the faults of links and nodes. Delayed answers, stalled streams, and the faults for a kind of call, such
+    /// as [`Self::lose_calls`], stay.
     pub fn heal(&self) {
         let mut state = self.state();
         state.cuts.clear();
@@ -261,20 +265,20 @@ impl Network {
     /// Makes the open streams of appends to a node deliver nothing more, although their connections stay alive.
     /// This never heals, but new streams work.
     pub fn stall_streams(&self, to: u64) {
-        *self.state().stalls.entry(to).or_default() += 1;
+        *self.state().stall_counts.entry(to).or_default() += 1;
     }
 
     /// Delays the answers of a node to appends, until [`Self::deliver_answers`].
     pub fn delay_answers(&self, from: u64, to: u64) {
-        self.state().delayed.send_if_modified(|delayed| delayed.insert((from, to)));
+        self.state().delayed_answers.send_if_modified(|delayed| delayed.insert((from, to)));
     }
 
     /// Delivers the delayed answers of a node, even if the leader is isolated by now.
     pub fn deliver_answers(&self, from: u64, to: u64) {
-        self.state().delayed.send_if_modified(|delayed| delayed.remove(&(from, to)));
+        self.state().delayed_answers.send_if_modified(|delayed| delayed.remove(&(from, to)));
     }
 
-    /// Loses all calls of this kind, until it is called with `None`.
+    /// Loses all calls of this kind from now on. `None` ends the fault.
     pub fn lose_calls(&self, kind: Option<Kind>) {
         self.state().lost_calls = kind;
     }
@@ -323,12 +327,12 @@ impl Network {
         if let Some(check) = &state.check_vote {
             check(by, vote);
         }
-        state.vote_granted.send_replace(by);
+        state.last_voter.send_replace(by);
     }
 
     /// Lets a test wait for granted votes. The value is the node that has granted the last one.
     pub fn votes_granted(&self) -> watch::Receiver<u64> {
-        self.state().vote_granted.subscribe()
+        self.state().last_voter.subscribe()
     }
 
     /// Lets a test wait for calls that transfer snapshots.
@@ -339,16 +343,12 @@ impl Network {
 
 /// Decisions about a message that is under way.
 impl Network {
-    /// Draws a latency: 1 to 5 ms, and 20 to 200 ms for one message in a hundred. [`LinkFaults`] add to it.
+    /// Draws the latency of a message. Between nodes, [`LinkFaults`] add to it.
     pub(super) fn latency(&self, from: Party, to: Party, bytes: usize) -> Duration {
         let State { random: Some(random), link_faults, .. } = &mut *self.state() else {
             return Duration::ZERO;
         };
-        // One draw decides both whether the message is slow and how long it takes.
-        let draw = u64::from(random.next_u32());
-        let is_slow = draw.is_multiple_of(100);
-        let rest = draw / 100;
-        let mut ms = if is_slow { 20 + rest % 180 } else { 1 + rest % 5 };
+        let mut ms = base_latency_ms(random);
         if let (Party::Node(from), Party::Node(to)) = (from, to) {
             let (at_least, at_most) = link_faults.delay_ms;
             ms += at_least;
@@ -365,22 +365,25 @@ impl Network {
         Duration::from_millis(ms)
     }
 
-    /// Returns true with this probability.
-    fn draw(&self, percent: u32) -> bool {
-        let is_drawn = |random: &mut ChaCha12Rng| random.next_u32() % 100 < percent;
-        percent > 0 && self.state().random.as_mut().is_some_and(is_drawn)
+    /// Returns true with this probability. Always returns false in an instant network.
+    fn happens(&self, percent: u32) -> bool {
+        if percent == 0 {
+            return false;
+        }
+        let Some(random) = &mut self.state().random else { return false };
+        random.next_u32() % 100 < percent
     }
 
     /// Draws whether a message is lost. Only messages between nodes can be.
     pub(super) fn is_lost(&self, from: Party, to: Party) -> bool {
         let percent = self.state().link_faults.loss_percent;
-        matches!((from, to), (Party::Node(_), Party::Node(_))) && self.draw(percent)
+        matches!((from, to), (Party::Node(_), Party::Node(_))) && self.happens(percent)
     }
 
-    /// Returns true if a call arrives twice at the same time.
+    /// Draws whether a call arrives twice at the same time.
     pub(super) fn is_duplicated(&self) -> bool {
         let percent = self.state().link_faults.duplicate_percent;
-        self.draw(percent)
+        self.happens(percent)
     }
 
     /// Returns true if the link is cut, or if the receiver hangs.
@@ -390,15 +393,17 @@ impl Network {
         hangs || state.cuts.contains(&(from, to))
     }
 
+    /// Returns true if [`Self::lose_calls`] or [`Self::lose_appends`] applies to a call.
     pub(super) fn loses_call(&self, from: u64, kind: Kind) -> bool {
         let state = self.state();
         let is_append = matches!(kind, Kind::Append | Kind::AppendStream);
-        state.lost_calls == Some(kind) || is_append && state.without_appends.contains(&from)
+        let is_lost_append = is_append && state.without_appends.contains(&from);
+        state.lost_calls == Some(kind) || is_lost_append
     }
 
     /// Returns how often the streams to a node were stalled. A stream is stalled if this has grown since it was opened.
     pub(super) fn stalls(&self, to: u64) -> u32 {
-        self.state().stalls.get(&to).copied().unwrap_or(0)
+        self.state().stall_counts.get(&to).copied().unwrap_or(0)
     }
 
     /// Returns true once after [`Self::repeat_call`].
@@ -413,7 +418,7 @@ impl Network {
 
     /// Waits while the answers of a node to appends are delayed.
     pub(super) async fn wait_for_answers(&self, from: u64, to: u64) {
-        let mut delayed = self.state().delayed.subscribe();
+        let mut delayed = self.state().delayed_answers.subscribe();
         delayed.wait_for(|delayed| !delayed.contains(&(from, to))).await.unwrap();
     }
 
@@ -430,7 +435,8 @@ impl Network {
         !self.is_cut(from, to) && !self.is_lost(from, to)
     }
 
-    /// Like [`Self::arrives`], from a node to a raft address. At an unknown address, the message arrives and is refused.
+    /// Like [`Self::arrives`], from a node to a raft address. Returns true for an address at which no node has ever
+    /// run: the message is not lost, and the caller then finds no listener.
     pub(super) async fn arrives_at(&self, from: u64, address: &str, bytes: usize) -> bool {
         let Some(to) = self.node_at(address) else {
             self.wait(REFUSAL_TIME).await;
@@ -444,4 +450,13 @@ impl Network {
             tokio::time::sleep(time).await;
         }
     }
+}
+
+/// Draws 1 to 5 ms, or 20 to 200 ms for one message in a hundred.
+fn base_latency_ms(random: &mut ChaCha12Rng) -> u64 {
+    // The last two decimal digits decide whether the message is slow, and the other digits how long it takes.
+    let number = u64::from(random.next_u32());
+    let is_slow = number.is_multiple_of(100);
+    let other_digits = number / 100;
+    if is_slow { 20 + other_digits % 180 } else { 1 + other_digits % 5 }
 }

@@ -1,7 +1,7 @@
 //! Configures and starts one node in memory.
 //!
-//! [`NodeSetup`] connects the real node code to a disk, a network and a clock in memory. Each node has made-up addresses,
-//! which are derived from its id.
+//! [`NodeSetup`] connects the real node code to a disk, a network and a clock in memory. Each node has made-up
+//! addresses, which are derived from its id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::{ClientPort, Host, Listener, Network};
 /// Time after which a request to the HTTP API times out. Many faults last longer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(2);
 
-/// Returns the IP address of a node. A node that moves gets the same address in another `network`.
+/// Returns the IP address of a node. `network` is its third byte: 0 at first, and a different one after a move.
 pub fn host(node: NodeId, network: u32) -> String {
     format!("10.{}.{network}.{}", node / 1000, node % 1000)
 }
@@ -117,7 +117,8 @@ impl NodeSetup {
         let metrics = Arc::clone(&environment.metrics);
         let driver = environment.driver.clone();
 
-        // Start in a task of the driver, so that switching the driver off also ends all tasks that the start has spawned.
+        // Start in a task of the driver, so that switching the driver off also ends all tasks that the start has
+        // spawned.
         let (result, started) = oneshot::channel();
         driver.task(async move {
             let group = RaftGroup::start(settings, environment).await;
@@ -163,10 +164,12 @@ impl Host {
             address: ([127, 0, 0, 1], 0).into(),
             own_name: "localhost".to_owned(),
             origins: Vec::new(),
+            // Accept everybody as an anonymous client.
             clients: Arc::new(|_| Ok(None)),
             clients_changed: watch::channel(()).1,
             users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
             tls: None,
+            // At most 32 streams.
             limits: ApiLimits::new(32),
             live_queries_max: 1000,
             metrics: Arc::clone(metrics),

@@ -1,11 +1,18 @@
-//! A module that migrates in steps.
+//! A module in WebAssembly text that migrates in steps, for `migrations.rs`.
 //!
-//! Keys have one byte. The command `gK` returns the value of key K, `pKvalue` sets it, and `t` with
-//! a time sets a timer. A query is a key. For every event that is not a command, the module stores
-//! the tag of the event under the id of its session.
+//! Keys have one byte. The command `gK` returns the value of key K, `pKvalue` sets it, and `t` with a time sets a
+//! timer. A query is a key. For every other event, such as the end of a session, the module stores the tag of the event
+//! under the id of its session.
 //!
-//! Step n of a migration sets the key `0x80 + n` to its input: the number of the step, and the
-//! cursor, or another character if there is no cursor.
+//! Step n of a migration writes two bytes under the key `0x80 + n`: n itself, and the cursor that the step before has
+//! returned, or [`NO_CURSOR`].
+//!
+//! The offsets into the input are those of `docs/internals/module-abi.md`: 36 is the session, 53 the tag (1 for a
+//! command, 9 for a later step of a migration), and 62 the payload. A later step has its number at 70, and its cursor
+//! at 78. The constants 103 and 116 are the letters `g` and `t`.
+//!
+//! An export returns the address of its result in the high 32 bits, and the length in the low ones. So
+//! `0x40000000002` means two bytes at address 1024. The effect that sets a timer is built at address 512.
 
 #[derive(Debug, Clone, Copy)]
 pub struct StepModule {
@@ -20,9 +27,9 @@ pub struct StepModule {
 
 /// Key of the first step.
 pub const FIRST: u8 = 0x80;
-/// Input of the first step, which gets no cursor.
+/// The first step gets no cursor, and stores this instead.
 pub const NO_CURSOR: u8 = b'-';
-/// Cursor of the other steps.
+/// The cursor that each step passes to the next one.
 pub const CURSOR: u8 = b'c';
 
 /// Returns the code of the module.
@@ -34,6 +41,7 @@ pub fn step_module(options: StepModule) -> Vec<u8> {
          \"state-version\":{version},\"migrates-from\":[{previous}],\"codec\":\"raw\"}}"
     );
     let manifest = manifest.replace('"', "\\\"");
+    // No step has the number -1.
     let traps_at = traps_at.map_or(-1, |step| i64::from(step) as i32);
     let text = format!(
         r#"(module

@@ -1,7 +1,9 @@
 //! The Raft transport between nodes in memory, which replaces TCP.
 //!
-//! A link carries single calls, and streams of appends. It asks the [`Network`] what happens to each message, and fails as
-//! the TCP transport would. The receiving node does its work in its own tasks, so killing that node ends the work.
+//! A link carries single calls, and streams of appends. It asks the [`Network`] what happens to each message, and fails
+//! as the TCP transport would. The receiving node does its work in its own tasks, so killing that node ends the work.
+//!
+//! In an *instant* network, messages take no time. A *random* network draws latencies and losses from a seed.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -43,7 +45,7 @@ pub struct MemoryTransport {
 struct MemoryLink {
     network: Network,
     from: u64,
-    /// Raft address of the peer.
+    /// The address at which the peer accepts calls from other nodes.
     address: String,
 }
 
@@ -88,14 +90,14 @@ impl MemoryLink {
         self.within(SILENCE_MAX, pending()).await
     }
 
-    /// Runs `work` in a task of the node `target`.
+    /// Runs `work` in a task of the node `target`. Fails if that node ends first.
     async fn run_at<T: Send + 'static>(
         &self,
         target: &Listener,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, LinkError> {
         let (sender, result) = oneshot::channel();
-        // The caller may have timed out.
+        // The result is dropped if the caller has timed out.
         target.driver.task(async move { drop(sender.send(work.await)) });
         result.await.map_err(|_| self.broken("the node has just ended"))
     }
@@ -124,12 +126,13 @@ impl MemoryLink {
         let node = target.node;
         let service = target.service.clone();
         let call = move || service.clone().call(Caller::Unproven, frame.clone());
-        // The answer to a duplicate or a repetition is lost.
+        // A random duplicate runs at the same time as the call. Its answer is dropped.
         if self.network.is_duplicated() {
             let call = call.clone();
             target.driver.task(async move { drop(call().await) });
         }
         let serve = async move {
+            // A test can deliver the call twice in a row. Only the second answer counts.
             if link.network.repeats_call(kind) {
                 drop(call().await);
             }
@@ -153,7 +156,7 @@ impl MemoryLink {
         answer.map_err(|refused| self.broken(refused.reason))
     }
 
-    /// Records a granted vote before the answer leaves. From then on the vote binds the node.
+    /// Reports a granted vote to the simulation's checks. The vote binds the node even if the answer is then lost.
     fn record_vote(&self, voter: u64, answer: &[u8]) {
         if let Ok(response) = rpc::decode_vote_response(answer)
             && response.vote_granted
@@ -221,29 +224,31 @@ impl MemoryLink {
     /// wait for them.
     fn open_buffered(&self, target: Listener, frames: Frames) -> Answers {
         let connection = self.network.connect(Party::Node(self.from), Party::Node(target.node));
-        let (outgoing, incoming) = connection.near;
-        let (answering, requests) = connection.far;
-        spawn(outgoing.send_all(frames.map(Packet::Frame)));
-        let opening = target.service.stream(Caller::Unproven, received(requests));
+        let (to_peer, from_peer) = connection.near;
+        let (to_caller, from_caller) = connection.far;
+        spawn(to_peer.send_all(frames.map(Packet::Frame)));
+
+        // The peer serves the stream in one of its own tasks.
+        let opening = target.service.stream(Caller::Unproven, received(from_caller));
         let answers = stream::once(opening).try_flatten().map(|answer| match answer {
             Ok(frame) => Packet::Frame(frame),
             Err(refused) => Packet::Refused(refused.reason),
         });
-        target.driver.task(answering.send_all(answers));
-        self.clone().answers(incoming, connection.broken)
+        target.driver.task(to_caller.send_all(answers));
+        self.clone().answers(from_peer, connection.broken)
     }
 
     /// Turns the packets from the peer into a stream of answers, which ends after its first error. Dropping the
     /// stream breaks the connection.
-    fn answers(self, answers: PipeReceiver, broken: BreakSignal) -> Answers {
+    fn answers(self, packets: PipeReceiver, broken: BreakSignal) -> Answers {
         // The state is `None` after an error.
-        let state = Some((answers, BreakOnDrop(broken)));
+        let state = Some((packets, BreakOnDrop(broken)));
         stream::unfold(state, move |state| {
             let link = self.clone();
             async move {
-                let (mut answers, guard) = state?;
-                match answers.receive().await {
-                    Some(Packet::Frame(frame)) => Some((Ok(frame), Some((answers, guard)))),
+                let (mut packets, guard) = state?;
+                match packets.receive().await {
+                    Some(Packet::Frame(frame)) => Some((Ok(frame), Some((packets, guard)))),
                     Some(Packet::Refused(reason)) => Some((Err(link.broken(reason)), None)),
                     Some(Packet::End) => None,
                     None => Some((Err(link.broken("the connection broke")), None)),
@@ -262,7 +267,7 @@ impl Drop for BreakOnDrop {
     }
 }
 
-/// Returns the received frames until the connection ends or breaks.
+/// Returns the frames that the peer receives, until the connection ends or breaks.
 fn received(requests: PipeReceiver) -> Frames {
     stream::unfold(requests, |mut requests| async move {
         match requests.receive().await {

@@ -1,9 +1,13 @@
-//! Messages of a client of protocol version 1.
+//! Sends and receives the messages of protocol version 1, which clients of the Scala library zio-raft speak.
 
 use quorate_protocol::v1::{ClientMessage, RejectReason, ServerMessage};
 use quorate_protocol::{Capabilities, RequestId};
 
 use super::{ClientConnection, node_name, nonce};
+
+// The answer to a request repeats its nonce. The values are arbitrary.
+const CREATE_NONCE: i64 = 11;
+const CONTINUE_NONCE: i64 = 12;
 
 pub async fn send_create(client: &ClientConnection) {
     let capabilities = [("protocol", "kvstore"), ("version", "1.0.0")];
@@ -11,7 +15,7 @@ pub async fn send_create(client: &ClientConnection) {
     client
         .send_v1(ClientMessage::CreateSession {
             capabilities: Capabilities(capabilities.into()),
-            nonce: nonce(11),
+            nonce: nonce(CREATE_NONCE),
         })
         .await;
 }
@@ -21,7 +25,7 @@ pub async fn create(client: &mut ClientConnection) -> String {
     send_create(client).await;
     match client.next_v1().await {
         ServerMessage::SessionCreated { session, nonce: received } => {
-            assert_eq!(received, nonce(11));
+            assert_eq!(received, nonce(CREATE_NONCE));
             session
         }
         other => panic!("no session was created: {other:?}"),
@@ -30,10 +34,11 @@ pub async fn create(client: &mut ClientConnection) -> String {
 
 pub async fn resume(client: &mut ClientConnection, session: &str) -> ServerMessage {
     let session = session.to_owned();
-    client.send_v1(ClientMessage::ContinueSession { session, nonce: nonce(12) }).await;
+    client.send_v1(ClientMessage::ContinueSession { session, nonce: nonce(CONTINUE_NONCE) }).await;
     client.next_v1().await
 }
 
+/// Sends a command. The cluster may forget the responses to ids below `lowest_pending`.
 pub async fn request(client: &ClientConnection, id: u64, lowest_pending: u64, payload: Vec<u8>) {
     client
         .send_v1(ClientMessage::ClientRequest {
@@ -56,6 +61,7 @@ pub async fn response(client: &mut ClientConnection, id: u64) -> Vec<u8> {
     }
 }
 
+/// Acknowledges the cluster's requests up to `id`.
 pub async fn acknowledge(client: &ClientConnection, id: u64) {
     client.send_v1(ClientMessage::ServerRequestAck { request: RequestId(id) }).await;
 }
@@ -68,10 +74,11 @@ pub async fn server_request(client: &mut ClientConnection) -> (u64, Vec<u8>) {
     }
 }
 
+/// Returns a follower's answer to [`send_create`].
 pub fn not_leader(leader: u64) -> ServerMessage {
     ServerMessage::SessionRejected {
         reason: RejectReason::NotLeader,
-        nonce: nonce(11),
+        nonce: nonce(CREATE_NONCE),
         leader: Some(node_name(leader)),
     }
 }

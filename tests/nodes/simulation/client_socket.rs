@@ -1,7 +1,7 @@
 //! Connects the real client library to simulated nodes, over the random network.
 //!
-//! It also reads the messages that pass, and records in the trace what the checks and the coverage need. The HTTP API of a
-//! node reaches the leader through this transport too.
+//! It also reads the messages that pass, and records in the trace what the checks and the coverage need. The HTTP API
+//! of a node reaches the leader through this transport too.
 
 use std::io;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use crate::simulation::trace::{Party, Trace};
 pub struct ClientTransport {
     pub network: Network,
     pub trace: Trace,
+    /// A simulated client, or a node whose HTTP API connects to the leader.
     pub client: Party,
 }
 

@@ -1,6 +1,15 @@
 //! The nodes of a simulation, and everything that faults and operators can do to them.
 //!
-//! That is: start, stop, kill and pause nodes, break their disks, move their clocks, deploy modules, and change the members.
+//! That is: start, stop, kill and pause nodes, break their disks, move their clocks, deploy modules, and change the
+//! members.
+//!
+//! A *seat* is a stable number in the configuration, with which a node that has lost its disk gets a new id
+//! (`cluster/seats.rs`). The *plan* is the replicated list of the members that the operator wants.
+//!
+//! Each node has a wall clock with an offset and a drift. One clock is *bad*: a fault can move it alone. The others are
+//! *good*, and jump only together. Replicated time must never be ahead of the fastest good clock.
+//!
+//! The *trace* lists the events of a run. A *violation* in it fails the run.
 
 mod seats;
 
@@ -54,8 +63,10 @@ const START_TIME: Duration = Duration::from_secs(10);
 const CHANGE_TIME: Duration = Duration::from_secs(2);
 /// Number of leaders that an operator asks for a change, one after the other.
 const CHANGE_ATTEMPTS: u32 = 10;
-/// Number of founders and invited nodes, so that a run stays short.
+/// Limit on the first nodes and the invited ones together, so that a run stays short.
 const NODES_MAX: u64 = 7;
+/// The choice with which [`MemoryDisk::lose_power`] keeps a write that was not synced.
+const KEEP_WRITE: usize = 1;
 
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -71,15 +82,16 @@ pub struct Cluster {
     nodes: BTreeMap<u64, Node>,
     /// Nodes without data that wait for an id, by seat.
     waiting: BTreeMap<u64, seats::Waiting>,
+    /// Number of nodes that may still be invited.
     invitations_left: u64,
+    /// The start of the simulation.
     begin: tokio::time::Instant,
-    /// End of the log of each stopped node.
+    /// For each node that was killed or lost power, the index after its last entry at that time.
     log_ends: BTreeMap<u64, u64>,
-    /// Node with a wrong wall clock.
-    bad_clock: u64,
-    /// Difference between the fastest of the other wall clocks and the clock of the simulation.
+    node_with_bad_clock: u64,
+    /// An upper bound on how far any good clock has been ahead of the clock of the simulation.
     good_ahead_us: Arc<AtomicI64>,
-    /// Sum of the jumps of all wall clocks.
+    /// Sum of the jumps that all wall clocks have made together. New nodes start with it.
     jumped_us: i64,
 }
 
@@ -89,10 +101,11 @@ struct Node {
     raft: String,
     /// Invitation of a node that did not form the cluster.
     join: Option<JoinToken>,
-    /// Seat of a node that has replaced its former self.
+    /// The seat, if this node replaces one that has lost its disk.
     seat: Option<u64>,
     /// The node was killed while it joined. The cluster may know it, and refuse it from now on.
     was_killed_joining: bool,
+    /// Difference between the node's wall clock and the clock of the simulation.
     wall_offset_us: i64,
     /// Drift of the wall clock, in parts per million.
     drift_ppm: i64,
@@ -101,6 +114,7 @@ struct Node {
 
 impl Node {
     fn new(id: u64, join: Option<JoinToken>, random: &mut ChaCha12Rng) -> Self {
+        // The offset and the drift are spread evenly around 0.
         Self {
             disk: MemoryDisk::new(),
             raft: raft_address(id),
@@ -138,10 +152,11 @@ impl Cluster {
         seed_thread(seed);
         let limits =
             Limits { session_timeout_ms: SESSION_TIMEOUT.as_millis() as u32, ..Limits::default() };
+        // Each part of the simulation has its own stream of random numbers. The cluster has stream 2.
         let mut random = generator(seed, 2);
         let nodes: BTreeMap<u64, Node> =
             (1..=nodes).map(|id| (id, Node::new(id, None, &mut random))).collect();
-        let bad_clock = 1 + random.next_u64() % nodes.len() as u64;
+        let node_with_bad_clock = 1 + random.next_u64() % nodes.len() as u64;
         let begin = tokio::time::Instant::now();
         let good_ahead_us = Arc::new(AtomicI64::new(WALL_SKEW_US));
         let ahead = Arc::clone(&good_ahead_us);
@@ -162,7 +177,7 @@ impl Cluster {
             deployments: Deployments::default(),
             begin,
             log_ends: BTreeMap::new(),
-            bad_clock,
+            node_with_bad_clock,
             good_ahead_us,
             jumped_us: 0,
         };
@@ -188,7 +203,8 @@ impl Cluster {
         let host = match started {
             Some(Ok(host)) => host,
             failed => {
-                self.nodes[&id].disk.lose_power(&mut |_| 1);
+                // This closes the files.
+                self.nodes[&id].disk.lose_power(&mut |_| KEEP_WRITE);
                 driver.switch_off().await;
                 return self.not_started(id, failed.and_then(Result::err));
             }
@@ -201,7 +217,7 @@ impl Cluster {
         node.running = Some(Running { host, http });
     }
 
-    /// Starts all nodes that do not run, or have failed.
+    /// Starts all nodes that do not run, and restarts those that have failed or were just admitted to a seat.
     pub async fn start_all(&mut self) {
         self.tend_seats().await;
         for id in self.ids() {
@@ -214,7 +230,9 @@ impl Cluster {
         }
     }
 
-    /// Handles the end of a node during its start. Without an error, the node was killed.
+    /// Handles a failed start. `None` means that the start took too long, so the node was killed.
+    ///
+    /// That is expected only of a joining node. Its token may then be used up, so that its next start fails too.
     fn not_started(&mut self, id: u64, error: Option<StartError>) {
         let name = Party::Node(id);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
@@ -237,8 +255,9 @@ impl Cluster {
         }
     }
 
-    /// Starts a copy of a running node, which must fail. Does nothing if the data of the node does not
-    /// have its address yet, because the copy would not find the node.
+    /// Starts a second process on a copy of a running node's disk. It must notice the original, and refuse to start.
+    ///
+    /// The copy looks for the original at the address in its membership. So this does nothing while that is outdated.
     pub async fn start_copy(&mut self, id: u64) {
         let name = Party::Node(id);
         let members = self.group(id).map(|group| group.consensus().members()).unwrap_or_default();
@@ -264,11 +283,13 @@ impl Cluster {
         self.settings_of(id, &self.nodes[&id])
     }
 
+    /// Returns the current raft address of each node.
     fn peers(&self) -> BTreeMap<u64, String> {
         self.nodes.iter().map(|(id, node)| (*id, node.raft.clone())).collect()
     }
 
     fn settings_of(&self, id: u64, node: &Node) -> Settings {
+        // 0 leaves the peers empty.
         let mut settings = start::settings(id, 0);
         settings.peers = self.peers();
         settings.member.raft.clone_from(&node.raft);
@@ -281,7 +302,7 @@ impl Cluster {
         settings
     }
 
-    /// Starts a node on a disk. Returns no result after `time_max`.
+    /// Like [`Self::start_with`], with the settings and the clock of the node `id`.
     async fn start_on(
         &mut self,
         id: u64,
@@ -291,7 +312,8 @@ impl Cluster {
         self.start_with(self.settings(id), self.nodes[&id].wall_offset_us, disk, time_max).await
     }
 
-    /// Starts a node with these settings. Returns its driver, and the result of the start unless that took over `time_max`.
+    /// Starts a node with these settings. Returns its driver, and the result of the start unless that took over
+    /// `time_max`.
     async fn start_with(
         &mut self,
         settings: Settings,
@@ -305,18 +327,20 @@ impl Cluster {
         let engine = Engine::new(quorate_engine::Config::default()).expect("an engine");
         let engine = Arc::new(engine.with_cache(self.code_cache.clone()));
         let genesis = self.genesis.clone();
-        let engine = (engine, ModuleLog::new(driver.clone()));
-        let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, engine, genesis);
+        let modules = (engine, ModuleLog::new(driver.clone()));
+        let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, modules, genesis);
         (driver, tokio::time::timeout(time_max, setup.start()).await.ok())
     }
 
     /// Ends a node like `kill -9`. The disk keeps all writes, synced or not.
     pub async fn kill(&mut self, id: u64) {
-        self.end(id, "killed", &mut |_| 1).await;
+        self.end(id, "killed", &mut |_| KEEP_WRITE).await;
     }
 
     /// Ends a node by a power loss. The disk keeps, loses or tears writes that were not synced.
     pub async fn lose_power(&mut self, id: u64) {
+        // `end` borrows `self`, so the choices come from a copy of the generator. The original advances, so that the
+        // next copy differs.
         let mut random = self.random.clone();
         self.random.next_u64();
         let mut choose = |below: usize| (random.next_u64() % below as u64) as usize;
@@ -339,6 +363,8 @@ impl Cluster {
         }
     }
 
+    /// Ends a node at once, and writes `event` to the trace. For each write that was not synced, `choose` says 0 to
+    /// lose it, 1 to keep it, or 2 to tear it.
     async fn end(&mut self, id: u64, event: &str, choose: &mut dyn FnMut(usize) -> usize) {
         let Some(Running { host, http: _http }) = self.take_running(id) else {
             return;
@@ -359,15 +385,15 @@ impl Cluster {
         };
         let name = Party::Node(id);
         self.trace.event(name, "is stopping");
-        let (stopped, stop) = oneshot::channel();
+        let (send_result, result) = oneshot::channel();
         let group = host.group;
         host.driver.task(async move {
             group.transfer_leadership(TRANSFER_TIME).await;
             http.stop().await;
             // The receiver still waits.
-            let _ = stopped.send(group.stop().await);
+            let _ = send_result.send(group.stop().await);
         });
-        match stop.await {
+        match result.await {
             Ok(Ok(())) => self.trace.event(name, "stopped"),
             // `Invariants::watch` handles the removal.
             Ok(Err(fault)) if fault.message.contains("was removed") => {}
@@ -419,8 +445,9 @@ impl Cluster {
         self.update_good_clocks();
     }
 
+    /// Raises `good_ahead_us` after a good clock has moved, or a node was added.
     fn update_good_clocks(&self) {
-        let good = self.nodes.iter().filter(|(id, _)| **id != self.bad_clock);
+        let good = self.nodes.iter().filter(|(id, _)| **id != self.node_with_bad_clock);
         let ahead = good.map(|(_, node)| node.wall_offset_us).max();
         let ahead = ahead.expect("other clocks are good");
         // Keep the largest value, because entries may have the time of a clock that was set back.
@@ -433,25 +460,26 @@ impl Cluster {
             return;
         };
         if let Some(host) = self.host(id) {
-            let library = host.group.modules().clone();
+            let manager = host.group.modules().clone();
             let deployments = self.deployments.clone();
             let trace = self.trace.clone();
             host.driver.task(async move {
-                deployments.run(&library, id, version, &trace).await;
+                deployments.run(&manager, id, version, &trace).await;
             });
         }
     }
 
-    /// Checks the results of all deployments on all nodes.
+    /// Checks the results of all deployments on all nodes. `data_version` is the state version of the last migration,
+    /// or 0.
     pub fn check_deployments(&self, data_version: u64) {
         for (id, node) in self.running() {
             self.deployments.check(id, &*node.state().view(), data_version, &self.trace);
         }
     }
 
-    /// Moves the wrong wall clock, unless its node was removed.
+    /// Moves the bad wall clock, unless its node was removed.
     pub fn shift_wall_clock(&mut self, by_us: i64) {
-        let id = self.bad_clock;
+        let id = self.node_with_bad_clock;
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
@@ -475,7 +503,7 @@ impl Cluster {
         Some(durable.index)
     }
 
-    /// Returns true if the leader has purged the next entry of a stopped node.
+    /// Returns true if the leader has purged the first entry that a killed node lacks.
     pub fn needs_snapshot(&self, id: u64) -> bool {
         let end = *self.log_ends.get(&id).unwrap_or(&u64::MAX);
         let leader = self.leader().and_then(|leader| self.group(leader));
@@ -521,7 +549,8 @@ impl Cluster {
 
 /// Changes of the members, as an operator makes them.
 impl Cluster {
-    /// Invites a node. Returns its id, or `None` if there are enough nodes or no leader answers.
+    /// Invites a node, but does not start it. Returns its id, or `None` if there is no plan yet, no invitation is left,
+    /// or no leader answers.
     pub async fn invite(&mut self, replaces: Option<u64>) -> Option<u64> {
         self.plan()?;
         self.invitations_left = self.invitations_left.checked_sub(1)?;
@@ -557,7 +586,7 @@ impl Cluster {
     ) -> Option<T> {
         for _ in 0..CHANGE_ATTEMPTS {
             if let Some(leader) = self.leader().and_then(|leader| self.group(leader)) {
-                // The compiler refuses deeper futures, so this one is boxed.
+                // Boxing keeps the type of the future within the compiler's recursion limit.
                 let answer = Box::pin(change(leader.members()));
                 let answer = tokio::time::timeout(CHANGE_TIME, answer).await;
                 match answer {
@@ -584,8 +613,8 @@ impl Cluster {
         group.members().set_drained(is_drained);
     }
 
-    /// Returns false for a node that has joined and may not know the members yet. If all nodes move at
-    /// once, it cannot find the others.
+    /// Returns true if a node certainly has a membership. Without one, it could not find the others after all nodes
+    /// have moved. Of the nodes that do not run, only those that formed the cluster count.
     pub fn knows_members(&self, id: u64) -> bool {
         match self.group(id) {
             Some(group) => !group.consensus().members().is_empty(),
@@ -593,11 +622,11 @@ impl Cluster {
         }
     }
 
-    /// Gives a node another address, from its next start on.
+    /// Gives a node a new address, from its next start on.
     pub fn move_node(&mut self, id: u64) {
-        let network = 1 + self.random.next_u32() % 250;
+        let subnet = 1 + self.random.next_u32() % 250;
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.raft = format!("{}:7100", start::host(id, network));
+            node.raft = format!("{}:7100", start::host(id, subnet));
         }
     }
 
@@ -619,14 +648,15 @@ impl Cluster {
         Some(self.group(self.leader()?)?.consensus().membership())
     }
 
-    /// Checks that the members are those of the plan, and that each one has a server.
+    /// Checks that the plan, Raft's membership and the nodes of the simulation (`servers`) all agree. First removes the
+    /// planned members that will never start, as an operator would.
     ///
     /// # Errors
     /// If they differ.
     pub async fn check_members(&self) -> Result<(), String> {
         let plan = self.plan().ok_or("no plan")?;
-        // A planned node has no server if the answer with its token was lost, or the token was used
-        // up. A wiped seat must heal without the operator.
+        // The simulation lacks a planned node if the answer with its token was lost, or the token was used up. It also
+        // lacks one that has lost its disk, but the seat of that node must get a successor without the operator.
         let is_lost = |id: &&u64| !self.nodes.contains_key(id) && !self.heals_itself(**id);
         for id in plan.members.keys().filter(is_lost) {
             self.remove(*id).await;
@@ -636,15 +666,14 @@ impl Cluster {
         let Membership { voters, members, .. } = self.membership().ok_or("no leader")?;
         let addresses: BTreeMap<u64, &str> =
             members.iter().map(|(id, member)| (*id, &*member.raft)).collect();
-        // One node of an even number may be a spare one without a vote.
+        // With an even number of members, one may have no vote.
         let spare = members.len() - voters.newest().len();
-        let all_vote = !voters.is_joint() && (spare == 0 || spare == 1 && members.len() % 2 == 0);
+        let is_spare_allowed = spare == 1 && members.len() % 2 == 0;
+        let has_final_voters = !voters.is_joint() && (spare == 0 || is_spare_allowed);
+        // 0 means that a member replaces no node.
         let is_replacing = plan.members.values().any(|planned| planned.replaces != 0);
-        if all_vote
-            && !is_replacing
-            && plan.members.keys().eq(servers.keys())
-            && addresses == servers
-        {
+        let has_same_nodes = plan.members.keys().eq(servers.keys()) && addresses == servers;
+        if has_final_voters && !is_replacing && has_same_nodes {
             return Ok(());
         }
         let planned = plan.members.keys();

@@ -1,5 +1,5 @@
-//! Counts the events of a set of runs. The long test fails if an event is too rare to test
-//! anything.
+//! Sums up how often each event happened in a set of simulation runs. The long test in `mod.rs` fails if an event is so
+//! rare that the runs prove nothing about it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ pub const LINE: &str = "covered: ";
 #[derive(Debug, Default)]
 pub struct Coverage(BTreeMap<String, u64>);
 
-/// Events with their smallest number in [`crate::simulation::MANY_SEEDS`] runs.
+/// Each event, and how often it must at least happen in [`crate::simulation::MANY_SEEDS`] runs.
 const REQUIRED: [(&str, u64); 62] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
@@ -76,7 +76,7 @@ const REQUIRED: [(&str, u64); 62] = [
     ("voters changed", 50),
     ("voters changed by two leaders", 3),
 ];
-/// Smallest number of each fault in [`crate::simulation::MANY_SEEDS`] runs.
+/// Minimum count of each fault in [`crate::simulation::MANY_SEEDS`] runs.
 const EACH_FAULT_MIN: u64 = 3;
 
 impl Coverage {

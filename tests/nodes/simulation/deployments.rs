@@ -23,25 +23,26 @@ use crate::simulation::trace::{Party, Trace};
 
 /// The module of every simulation.
 pub const PROBE: &[u8] = include_bytes!("../../../modules/prebuilt/probe.wasm");
-/// Number of versions to deploy. The small number causes repeated deployments. Version 0 has the
-/// state version of the genesis module, each other version has its own. The migration to the last
-/// version fails.
+/// Number of module versions, which count from 0. It is small, so that a run deploys the same version again.
+///
+/// The *state version* of a module names the format of its data, and a change of it needs a migration. [`PROBE`] and
+/// version 0 have state version 1, version 1 has state version 2, and so on. The migration to the last version fails.
 pub const VERSIONS: u64 = 4;
 /// Argument that makes a migration fail.
 const FAILS: &[u8] = b"fails";
 /// Time limit for the nodes to compile a module.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// Acknowledged activations by index. Clones share them.
+/// Acknowledged activations by log index. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Deployments(Arc<Mutex<BTreeMap<u64, ModuleHash>>>);
 
 impl Deployments {
     /// Deploys a version through node `id`.
-    pub async fn run(&self, library: &ModuleManager, id: u64, version: u64, trace: &Trace) {
+    pub async fn run(&self, manager: &ModuleManager, id: u64, version: u64, trace: &Trace) {
         let name = Party::Node(id);
         trace.event(name, format_args!("deploys version {version}"));
-        match deploy(library, version).await {
+        match deploy(manager, version).await {
             Ok(module) => {
                 let (index, outcome) = (module.index, module.outcome);
                 trace.event(name, format_args!("{outcome:?}: version {version} at {index}"));
@@ -63,7 +64,7 @@ impl Deployments {
     pub fn check(&self, id: u64, view: &dyn StateView, data_version: u64, trace: &Trace) {
         let active = query::active_module(view).expect("the state can be read");
         let state_version = active.map_or(0, |active| active.manifest.state_version);
-        // Data without a migration has version 1.
+        // `data_version` is 0 until the first migration, which means state version 1.
         if u64::from(state_version) != data_version.max(1) {
             let name = Party::Node(id);
             trace.violation(format_args!(
@@ -83,28 +84,23 @@ impl Deployments {
     }
 }
 
-async fn deploy(library: &ModuleManager, version: u64) -> Result<ActivatedModule, Error> {
-    let hash = library.upload(module(version)).await?.hash;
-    let quorum = match version % 2 {
-        0 => Quorum::All,
-        _ => Quorum::Majority,
-    };
+async fn deploy(manager: &ModuleManager, version: u64) -> Result<ActivatedModule, Error> {
+    let hash = manager.upload(module(version)).await?.hash;
+    // The nodes that must have compiled the module before the activation. The versions try both choices.
+    let quorum = if version.is_multiple_of(2) { Quorum::All } else { Quorum::Majority };
+    let is_last_version = version + 1 == VERSIONS;
     let request = ActivationRequest {
         hash,
         mode: Mode::Upgrade,
         expected: None,
         quorum,
         wait: WAIT,
-        argument: match version + 1 {
-            VERSIONS => FAILS.to_vec(),
-            _ => Vec::new(),
-        },
+        argument: if is_last_version { FAILS.to_vec() } else { Vec::new() },
     };
-    library.activate(&request).await
+    manager.activate(&request).await
 }
 
-/// Returns a version of the module. It can migrate the data of all earlier versions, and back to
-/// version 1.
+/// Returns a version of the module. It can migrate from all earlier state versions, and back to state version 1.
 fn module(version: u64) -> Vec<u8> {
     let earlier: Vec<u64> = (1..=version).collect();
     let down: &[u64] = if version == 0 { &[] } else { &[1] };

@@ -1,4 +1,8 @@
-//! Random faults of nodes, disks, clocks and the network.
+//! Injects random faults of nodes, disks, clocks and the network into a simulation, while its clients keep working.
+//! `run.rs` calls [`Faults::run`] once for each seed.
+//!
+//! `self.wait(500, 3_000)` sleeps for a random number of milliseconds in that range. To *heal* is to end all faults.
+//! `trace.count` records that a situation has occurred, so that `coverage.rs` can tell whether the seeds reach it.
 
 mod access;
 mod members;
@@ -28,6 +32,7 @@ pub struct Faults {
     random: ChaCha12Rng,
     network: Network,
     trace: Trace,
+    /// The clients' calls and answers so far. Some faults strike right after an answer.
     history: History,
 }
 
@@ -46,14 +51,22 @@ const ELECTION_MAX: Duration = Duration::from_secs(2);
 enum Fault {
     Partition(Shape),
     Members(Change),
+    /// A node loses its disk, and must get a new id without an operator.
     WipeSeat(Wipe),
+    /// Half of the messages between nodes are lost.
     Loss,
+    /// Each message between nodes takes 25 to 125 ms longer.
     Delay,
+    /// One link carries 1,000 bytes per second.
     SlowLink,
+    /// Half of the calls between nodes arrive twice.
     Duplicates,
+    /// A node accepts connections, but never answers.
     Hang,
+    /// The open streams of appends to a node deliver nothing more.
     StallStreams,
     BreakConnections,
+    /// A node and the others refuse each other's connections. They take it for dead, but clients still reach it.
     RefuseConnections,
     Kill,
     LosePower,
@@ -68,18 +81,26 @@ enum Fault {
     TransferLeadership,
     StopNode,
     RollingRestart,
+    /// A follower is down until it needs a snapshot.
     FallBehind,
+    /// The receiver of a snapshot crashes during the transfer.
     CrashReceiver,
+    /// The sender of a snapshot crashes during the transfer.
     CrashSender,
+    /// The wall clock of one node jumps.
     ShiftClock,
     ShiftAllClocks,
+    /// A second process starts with a copy of a running node's disk.
     CopyNode,
+    /// An operator revokes the key of a client.
     Revoke(Revocation),
+    /// One client's messages reach no node, often until its session expires.
     SilenceClient,
+    /// The connections of all clients break.
     CutClients,
 }
 
-/// Random faults. A repeated fault is more likely.
+/// Random faults. A fault that is listed twice is twice as likely.
 const RANDOM: [Fault; 66] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
@@ -149,7 +170,7 @@ const RANDOM: [Fault; 66] = [
     Fault::CutClients,
 ];
 
-/// Returns the names of all random faults in [`crate::simulation::coverage`].
+/// Returns the name of each random fault, as [`crate::simulation::coverage`] counts it.
 pub fn names() -> Vec<String> {
     let mut names: Vec<String> = RANDOM.iter().map(|fault| name(*fault)).collect();
     names.extend(WIPES.map(|wipe| name(Fault::WipeSeat(wipe))));
@@ -167,43 +188,50 @@ impl Faults {
         Self { random, network, trace, history }
     }
 
-    /// Injects all faults of a run. Some faults last until after the next one.
-    pub async fn run(&mut self, cluster: &mut Cluster) {
+    /// Returns the faults of a run, in their order.
+    fn draw_faults(&mut self) -> Vec<Fault> {
         let mut faults = ALWAYS.to_vec();
         while faults.len() < ROUNDS {
             faults.push(RANDOM[self.below(RANDOM.len() as u64) as usize]);
         }
-        // Move the fixed faults to random places.
-        for place in 0..ALWAYS.len() {
+        // Move the fixed faults to random positions.
+        for position in 0..ALWAYS.len() {
             let other = self.below(ROUNDS as u64) as usize;
-            faults.swap(place, other);
+            faults.swap(position, other);
         }
         // Half of the runs also lose a disk.
-        if self.below(2) == 0 {
+        if self.one_in(2) {
             let wipe = WIPES[self.below(WIPES.len() as u64) as usize];
             faults.insert(self.below(ROUNDS as u64) as usize, Fault::WipeSeat(wipe));
         }
-        let mut drifted = Instant::now();
+        faults
+    }
+
+    /// Injects all faults of a run, with revocations and deployments between them. One in four faults is not healed
+    /// before the next one.
+    pub async fn run(&mut self, cluster: &mut Cluster) {
+        let faults = self.draw_faults();
+        let mut drifted_at = Instant::now();
         for fault in faults {
             self.wait(500, 3_000).await;
-            if self.below(3) == 0 {
+            if self.one_in(3) {
                 self.revoke(cluster).await;
             }
-            if self.below(2) == 0 {
-                // The next fault occurs during or right after the deployment.
+            if self.one_in(2) {
+                // The fault occurs during or right after the deployment.
                 cluster.deploy(self.below(VERSIONS));
                 self.wait(0, 300).await;
             }
             self.trace.event("fault", format_args!("{fault:?}"));
             self.inject(fault, cluster).await;
             self.trace.count(name(fault));
-            if self.below(4) > 0 {
-                self.heal(cluster).await;
-            } else {
+            if self.one_in(4) {
                 self.trace.count("two faults at once");
+            } else {
+                self.heal(cluster).await;
             }
-            cluster.drift(drifted.elapsed());
-            drifted = Instant::now();
+            cluster.drift(drifted_at.elapsed());
+            drifted_at = Instant::now();
         }
         if self.network.calls(Kind::LeaderLoss) > 0 {
             self.trace.count("voters asked whether the leader is gone");
@@ -211,6 +239,7 @@ impl Faults {
         self.heal(cluster).await;
     }
 
+    /// Repairs the network, and lets all nodes run. Slow disks stay slow until their node ends.
     async fn heal(&mut self, cluster: &mut Cluster) {
         self.network.heal();
         cluster.resume();
@@ -222,6 +251,7 @@ impl Faults {
         cluster.start_all().await;
     }
 
+    /// Starts a fault, and lets it last for a while. The caller heals it.
     async fn inject(&mut self, fault: Fault, cluster: &mut Cluster) {
         match fault {
             Fault::Partition(shape) => self.partition(shape, cluster).await,
@@ -243,7 +273,6 @@ impl Faults {
                     self.wait(50, 500).await;
                 }
             }
-            // The other nodes take this node for dead, but clients still reach it.
             Fault::RefuseConnections => {
                 let node = self.leader_or_any(cluster);
                 for other in cluster.ids().into_iter().filter(|other| *other != node) {
@@ -273,7 +302,8 @@ impl Faults {
                 cluster.start_copy(node).await;
             }
             Fault::Revoke(revocation) => Box::pin(self.revoke_with(revocation, cluster)).await,
-            Fault::SilenceClient | Fault::CutClients => self.cut_clients(fault, cluster).await,
+            Fault::SilenceClient => self.silence_client(cluster).await,
+            Fault::CutClients => self.cut_clients().await,
             Fault::TransferLeadership | Fault::StopNode | Fault::RollingRestart => {
                 self.stop_nodes(fault, cluster).await;
             }
@@ -286,6 +316,7 @@ impl Faults {
         }
     }
 
+    /// Kills nodes or cuts their power. The last arm is [`Fault::Kill`].
     async fn crash(&mut self, fault: Fault, cluster: &mut Cluster) {
         match fault {
             Fault::LosePower => {
@@ -297,6 +328,7 @@ impl Faults {
                 if !cluster.is_running(node) {
                     cluster.start(node).await;
                 }
+                // The disk stops after a few changes, so the power loss finds a transaction half written.
                 cluster.break_disk(node, self.below(20));
                 self.wait(10, 300).await;
                 cluster.lose_power(node).await;
@@ -321,18 +353,18 @@ impl Faults {
         self.wait(10, 4_000).await;
     }
 
-    /// Cuts the power of a node with a slow disk when the node grants a vote. The node would forget
-    /// a vote that it granted before the vote was durable.
+    /// Provokes an election, and cuts the power of the first node that grants a vote. If that node had answered before
+    /// its slow disk had stored the vote, it would now forget the vote.
     async fn lose_power_at_vote(&mut self, cluster: &mut Cluster) {
         // Another fault may have left no majority for an election.
         self.heal(cluster).await;
         cluster.slow_disks(SLOW_SYNC_MAX);
         let mut granted = self.network.votes_granted();
         granted.mark_unchanged();
-        let leader = self.leader_or_any(cluster);
-        cluster.kill(leader).await;
-        let grants = tokio::time::timeout(ELECTION_MAX * 4, granted.changed());
-        if !matches!(grants.await, Ok(Ok(()))) {
+        let node = self.leader_or_any(cluster);
+        cluster.kill(node).await;
+        let next_vote = tokio::time::timeout(ELECTION_MAX * 4, granted.changed());
+        if !matches!(next_vote.await, Ok(Ok(()))) {
             return self.trace.event("fault", "no node grants a vote");
         }
         let voter = *granted.borrow();
@@ -358,6 +390,7 @@ impl Faults {
         cluster.lose_power(node).await;
     }
 
+    /// Makes the links between nodes unreliable. The last arm is [`Fault::SlowLink`].
     async fn disturb_links(&mut self, fault: Fault, cluster: &Cluster) {
         let mut faults = LinkFaults::default();
         match fault {
@@ -367,7 +400,8 @@ impl Faults {
             _ => {
                 let from = self.node(cluster);
                 let to = self.node(cluster);
-                faults.slow = Some((from, to, 1_000));
+                let bytes_per_second = 1_000;
+                faults.slow = Some((from, to, bytes_per_second));
             }
         }
         self.trace.event("fault", format_args!("{faults:?}"));
@@ -384,11 +418,12 @@ impl Faults {
         self.wait(1_000, 2_000).await;
         let statuses = || cluster.running().map(|(id, group)| (id, group.consensus().status()));
         let committed = statuses().filter_map(|(_, status)| status.committed_index).max();
+        // The node has a minute to apply what is committed now. The rule applies only while a leader hears from it.
         for _ in 0..600 {
-            let is_follower = statuses().any(|(_, status)| status.answering.contains(&node));
+            let answers_leader = statuses().any(|(_, status)| status.answering.contains(&node));
             let lags =
                 statuses().any(|(id, status)| id == node && status.applied_index < committed);
-            if !is_follower || !lags {
+            if !answers_leader || !lags {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -410,17 +445,17 @@ impl Faults {
         if fault == Fault::Pause {
             nodes = vec![self.leader_or_any(cluster)];
         } else {
-            let running = self.below(nodes.len() as u64) as usize;
-            nodes.remove(running);
+            let spared = self.below(nodes.len() as u64) as usize;
+            nodes.remove(spared);
         }
         nodes.into_iter().for_each(|node| cluster.pause(node));
-        let times = 1 + self.below(10) as u32;
-        tokio::time::sleep(ELECTION_MAX / 2 * times).await;
+        let half_timeouts = 1 + self.below(10) as u32;
+        tokio::time::sleep(ELECTION_MAX / 2 * half_timeouts).await;
         cluster.resume();
         self.wait(500, 2_000).await;
     }
 
-    /// Kills a follower, and starts it after the leader has purged the next entry for it.
+    /// Kills a follower. Starts it again once it needs a snapshot, or after 20 s.
     async fn fall_behind(&mut self, cluster: &mut Cluster) {
         let leader = cluster.leader();
         let others: Vec<u64> = cluster.ids().into_iter().filter(|id| Some(*id) != leader).collect();
@@ -441,29 +476,31 @@ impl Faults {
         let mut calls = self.network.snapshot_calls();
         let before = calls.borrow_and_update().count;
         self.fall_behind(cluster).await;
-        let reached = before + 1 + self.below(14);
-        let in_transfer = calls.wait_for(|calls| calls.count >= reached);
+        // Strike at one of the next 14 calls of the transfer.
+        let target_count = before + 1 + self.below(14);
+        let in_transfer = calls.wait_for(|calls| calls.count >= target_count);
         let found = tokio::time::timeout(Duration::from_secs(6), in_transfer).await;
+        // Copy the value, so that the channel is not locked during the waits below.
         let Ok(Ok(seen)) = found.map(|found| found.map(|found| *found)) else {
             return self.trace.event("fault", "no transfer of a snapshot");
         };
         // This is during the call, or right before the next one.
         self.wait(0, 12).await;
         let node = if fault == Fault::CrashSender { seen.last_sender } else { seen.last_receiver };
-        if self.below(2) == 0 {
+        if self.one_in(2) {
             cluster.kill(node).await;
         } else {
             cluster.lose_power(node).await;
         }
         self.trace.count("crash in the transfer of a snapshot");
         self.wait(10, 3_000).await;
-        if self.below(2) == 0 {
+        if self.one_in(2) {
             cluster.start(node).await;
             self.wait(10, 2_000).await;
         }
     }
 
-    /// Transfers the leadership or stops nodes, as an operator does.
+    /// Transfers the leadership or stops nodes, as an operator does. The last arm is [`Fault::RollingRestart`].
     async fn stop_nodes(&mut self, fault: Fault, cluster: &mut Cluster) {
         match fault {
             Fault::TransferLeadership => {
@@ -491,20 +528,24 @@ impl Faults {
 
     fn shift_clock(&mut self, cluster: &mut Cluster) {
         let seconds = [1, 60, 3_600][self.below(3) as usize];
-        let by_us = seconds * 1_000_000 * if self.below(2) == 0 { 1 } else { -1 };
-        cluster.shift_wall_clock(by_us);
+        let sign = if self.one_in(2) { 1 } else { -1 };
+        cluster.shift_wall_clock(sign * seconds * 1_000_000);
     }
 
-    /// Moves all clocks by more than the lifetime of an idempotency key. Replicated time follows at the next
-    /// election, after ten seconds, or after a minute if the jump is longer than a day.
+    /// Moves all clocks once or twice, by more than the short lifetime of an idempotency key.
+    ///
+    /// Replicated time follows a jump after ten seconds, or after a minute if the jump is longer than a day. An
+    /// election makes it follow at once, so two in three jumps also kill the leader.
     async fn shift_all_clocks(&mut self, cluster: &mut Cluster) {
-        // The token of an invited node would expire.
+        // Start invited nodes first, because the jump would make their tokens expire.
         self.heal(cluster).await;
         for _ in 0..=self.below(2) {
             let minutes = [-180, 15, 180, 180, 3 * 24 * 60][self.below(5) as usize];
             cluster.shift_all_wall_clocks(minutes * 60_000_000);
             self.wait(100, 1_000).await;
-            if let Some(leader) = cluster.leader().filter(|_| self.below(3) > 0) {
+            if let Some(leader) = cluster.leader()
+                && !self.one_in(3)
+            {
                 cluster.kill(leader).await;
                 self.wait(1_000, 3_000).await;
                 cluster.start(leader).await;
@@ -512,15 +553,15 @@ impl Faults {
         }
     }
 
-    async fn cut_clients(&mut self, fault: Fault, cluster: &Cluster) {
-        if fault == Fault::CutClients {
-            for client in 1..=CLIENTS {
-                let client = Party::Client(client);
-                self.network.break_connections(|a, b| a == client || b == client);
-                self.wait(10, 300).await;
-            }
-            return;
+    async fn cut_clients(&mut self) {
+        for client in 1..=CLIENTS {
+            let client = Party::Client(client);
+            self.network.break_connections(|a, b| a == client || b == client);
+            self.wait(10, 300).await;
         }
+    }
+
+    async fn silence_client(&mut self, cluster: &Cluster) {
         let client = Party::Client(1 + self.below(CLIENTS));
         for node in cluster.ids() {
             self.network.cut(client, Party::Node(node));
@@ -529,6 +570,7 @@ impl Faults {
         self.wait(2_000, 14_000).await;
     }
 
+    /// Waits until a client gets its next answer to a command, for at most 2 s.
     async fn wait_for_acknowledgement(&self) {
         let before = self.history.answered();
         for _ in 0..2_000 {
@@ -539,6 +581,7 @@ impl Faults {
         }
     }
 
+    /// Returns a random node, which need not be running.
     fn node(&mut self, cluster: &Cluster) -> u64 {
         let ids = cluster.ids();
         ids[self.below(ids.len() as u64) as usize]
@@ -547,13 +590,20 @@ impl Faults {
     /// Returns the leader or a random node, with the same probability.
     fn leader_or_any(&mut self, cluster: &Cluster) -> u64 {
         let any = self.node(cluster);
-        if self.below(2) == 0 { any } else { cluster.leader().unwrap_or(any) }
+        if self.one_in(2) { any } else { cluster.leader().unwrap_or(any) }
     }
 
+    /// Returns a random number below `bound`.
     fn below(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound
     }
 
+    /// Returns true with a probability of 1 in `n`.
+    fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+
+    /// Sleeps for a random time in this range.
     async fn wait(&mut self, from_ms: u64, to_ms: u64) {
         let ms = from_ms + self.below(to_ms - from_ms);
         tokio::time::sleep(Duration::from_millis(ms)).await;

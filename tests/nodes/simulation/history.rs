@@ -1,4 +1,7 @@
-//! Commands and queries of all clients with their answers, and the checks of these answers.
+//! The *history* of a simulation: the commands and queries of all clients, with their answers.
+//!
+//! Clients record each call here. At the end of the run, [`History::check`] compares the answers with each other, and
+//! with the final state of the module. Times are *ticks*, a counter that orders all events of the run.
 
 mod exactly_once;
 mod linearizable;
@@ -20,10 +23,10 @@ pub struct History {
 
 #[derive(Default)]
 struct Events {
-    /// Commands by number.
+    /// Commands by number. [`History::invoke`] assigns it, and the module gets it with the command.
     commands: BTreeMap<u64, Command>,
     reads: Vec<Read>,
-    /// Live queries with their values, and the indexes at which a client showed them.
+    /// The query, the value and the log index of each answer to a live query.
     live_answers: Vec<(Query, u64, u64)>,
     /// Commands that must have taken effect, even if their outcome is unknown.
     said_applied: Vec<u64>,
@@ -65,6 +68,7 @@ struct Read {
 /// Record of the module about a command that took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Execution {
+    /// Number of executions. More than 1 is a violation.
     pub times: u64,
     pub index: u64,
     /// Position of the command in its log entry.
@@ -99,7 +103,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Smallest number of answered commands and queries in a run. Fewer would test nothing.
+/// Minimum number of answered commands and queries in a run. Fewer would test nothing.
 const ACKED_MIN: usize = 50;
 const READS_MIN: usize = 50;
 
@@ -136,7 +140,7 @@ impl History {
         }
     }
 
-    /// Records that a node said `applied: "yes"` about a command, without its response.
+    /// Records that the HTTP API said `applied: "yes"` about a command, without its response.
     pub fn said_applied(&self, number: u64) {
         self.events().said_applied.push(number);
     }

@@ -1,5 +1,8 @@
 //! Invariants that the simulation checks on all running nodes.
 //!
+//! [`Invariants::watch`] starts tasks on each node, which pass what they see to the checks in these files. A violation
+//! goes into the trace, the list of events of the run. `id` is always the id of a node.
+//!
 //! | file | invariant | section of the Raft paper |
 //! |---|---|---|
 //! | `election_safety` | a term has at most one leader | 5.2 |
@@ -33,6 +36,7 @@ use std::time::Duration;
 
 use quorate_client::protocol::SessionId;
 use quorate_core::query;
+use quorate_core::state::Fault;
 use quorate_node::RaftGroup;
 use quorate_raft::RaftRole;
 use quorate_raft::{Consensus, Leadership};
@@ -50,6 +54,7 @@ pub struct Invariants {
     seen: Arc<Mutex<Seen>>,
 }
 
+/// The observations of all nodes so far.
 #[derive(Default)]
 struct Seen {
     access: access::Access,
@@ -62,11 +67,11 @@ struct Seen {
     memberships: memberships::Memberships,
     replicated_time: replicated_time::ReplicatedTime,
     sessions: sessions::Sessions,
-    /// Nodes that may fail, with the event that this is for [`crate::simulation::coverage`].
+    /// Nodes that may fail, each with the event under which [`crate::simulation::coverage`] counts the failure.
     expected_failures: BTreeMap<u64, &'static str>,
     /// Nodes that an operator removes or replaces.
     leaving: BTreeSet<u64>,
-    /// Installed snapshots and purges that were counted for [`crate::simulation::coverage`].
+    /// Node, event and log index of each installed snapshot and purge that [`crate::simulation::coverage`] has counted.
     counted: BTreeSet<(u64, &'static str, u64)>,
 }
 
@@ -91,34 +96,40 @@ impl Invariants {
         }
     }
 
-    /// Starts tasks that check a node until it ends.
+    /// Checks a node that has just started, and starts tasks on it that keep checking until it ends.
     pub fn watch(&self, id: u64, driver: &Driver, group: &RaftGroup) {
         self.check_disk(id);
-        let vote = self.seen().votes.node_started(id, group.log().vote().as_ref());
-        self.report(vote);
+        let vote_check = self.seen().votes.node_started(id, group.log().vote().as_ref());
+        self.report(vote_check);
+        // The incarnation is the random id of the node's data directory.
         let incarnation = group.local_node().name().incarnation;
-        let identity = self.seen().memberships.node_seen(id, incarnation);
-        self.report(identity);
+        let identity_check = self.seen().memberships.node_seen(id, incarnation);
+        self.report(identity_check);
+
         let consensus = group.consensus().clone();
         driver.task(self.clone().watch_leadership(id, consensus.clone()));
         driver.task(self.clone().watch_applied(id, group));
         self.watch_access(driver, group);
         let (log, state) = (group.log().clone(), group.state().clone());
         driver.task(self.clone().watch_log(id, driver.clone(), consensus, log, state));
-        let (this, failure) = (self.clone(), group.failure().clone());
-        driver.task(async move {
-            let fault = failure.wait().await;
-            let name = Party::Node(id);
-            this.trace.event(name, format_args!("failed: {fault}"));
-            let expected = this.seen().expected_failures.get(&id).copied();
-            match expected {
-                Some(event) => this.trace.count(event),
-                None if fault.message.contains("was removed") => this.node_removed(id),
-                None => this.trace.violation(format_args!("{name} failed: {fault}")),
-            }
-        });
+        let this = self.clone();
+        let failure = group.failure().clone();
+        driver.task(async move { this.check_failure(id, &failure.wait().await) });
     }
 
+    /// Reports the failure of a node as a violation, unless a fault has allowed it or the node was removed.
+    fn check_failure(&self, id: u64, fault: &Fault) {
+        let name = Party::Node(id);
+        self.trace.event(name, format_args!("failed: {fault}"));
+        let expected = self.seen().expected_failures.get(&id).copied();
+        match expected {
+            Some(event) => self.trace.count(event),
+            None if fault.message.contains("was removed") => self.node_removed(id),
+            None => self.trace.violation(format_args!("{name} failed: {fault}")),
+        }
+    }
+
+    /// Records that a node has lost its disk, so its id must never take part again.
     pub fn disk_lost(&self, id: u64) {
         self.seen().memberships.disk_lost(id);
     }
@@ -129,7 +140,7 @@ impl Invariants {
         self.report(result);
     }
 
-    /// Allows an older state of the node after its next start.
+    /// Forgets what a node may lose in a crash, so that it can restart with an older state.
     pub fn node_ended(&self, id: u64) {
         let mut seen = self.seen();
         seen.votes.node_ended(id);
@@ -144,11 +155,13 @@ impl Invariants {
         self.seen().sessions.opened(client, session);
     }
 
+    /// Checks a vote that the network has seen in a node's answer.
     pub fn vote_granted(&self, id: u64, vote: &Vote) {
         let result = self.seen().votes.granted(id, vote);
         self.report(result);
     }
 
+    /// Records a pause. A leader's pauses do not count as silence of its clients.
     pub fn node_paused(&self, id: u64) {
         self.seen().sessions.node_paused(id);
     }
@@ -157,7 +170,7 @@ impl Invariants {
         self.seen().sessions.node_resumed(id);
     }
 
-    /// Checks that a session has expired when its client receives this reason.
+    /// Checks that a session has really expired when its client is told so.
     pub fn expiry_received(&self, client: u64, session: SessionId) {
         if self.seen().sessions.open().contains_key(&session) {
             self.trace.violation(format_args!(
@@ -206,43 +219,48 @@ impl Invariants {
         }
     }
 
+    /// Checks that the term of a node has not gone back, and that the leader it knows is the only one of its term.
     fn check_leadership(&self, id: u64, now: Leadership, consensus: &Consensus) {
         let Leadership { term, is_leader, leader } = now;
         self.trace.event(
             Party::Node(id),
             format_args!("has term {term}, is leader: {is_leader}, leader: {leader:?}"),
         );
-        // A follower may know a leader before the term of this leader is on its disk.
+        // A follower may know a leader before it has stored that leader's term. So take both from one status.
         let status = consensus.status();
         let (leader_term, leader) =
             if is_leader { (term, Some(id)) } else { (status.term, status.leader) };
         let mut seen = self.seen();
-        let is_new = leader.map(|leader| seen.election_safety.observe(leader_term, leader, id));
-        let term = seen.votes.term(id, term);
+        let election_check =
+            leader.map(|leader| seen.election_safety.observe(leader_term, leader, id));
+        let term_check = seen.votes.term(id, term);
         drop(seen);
-        match is_new {
+        // `Ok(true)` means that this node is the first to know the leader.
+        match election_check {
             Some(Ok(true)) => self.trace.count("leader elected"),
             Some(Err(violation)) => self.trace.violation(violation),
             Some(Ok(false)) | None => {}
         }
-        self.report(term);
+        self.report(term_check);
     }
 
+    /// Returns a task that checks the hash of each applied entry, and the state after each change.
     fn watch_applied(
         self,
         id: u64,
         group: &RaftGroup,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let (recent, state) = (group.apply_status().clone(), group.state().clone());
+        let apply_status = group.apply_status().clone();
+        let state = group.state().clone();
         async move {
-            let mut applied = recent.applied();
-            let mut last = 0;
+            let mut applied = apply_status.applied();
+            let mut last_checked = 0;
             loop {
                 applied.borrow_and_update();
-                for (index, hash) in recent.hashes() {
-                    if index > last {
+                for (index, hash) in apply_status.hashes() {
+                    if index > last_checked {
                         self.check_hash(id, index, hash);
-                        last = index;
+                        last_checked = index;
                     }
                 }
                 self.check_state(id, &state);
@@ -261,11 +279,12 @@ impl Invariants {
         self.report(result);
     }
 
+    /// Checks the replicated time, the membership and the sessions in a node's state.
     fn check_state(&self, id: u64, state: &StateStore) {
         let view = state.view();
         let meta = query::meta(&*view).expect("the state can be read");
-        let time = self.seen().replicated_time.observe(id, meta.time_us, meta.hash);
-        self.report(time);
+        let time_check = self.seen().replicated_time.observe(id, meta.time_us, meta.hash);
+        self.report(time_check);
         if let Some(membership) = state.membership() {
             let observed = self.seen().memberships.observe(id, &membership);
             match observed {
@@ -277,14 +296,15 @@ impl Invariants {
         let open = self.seen().sessions.open();
         for (session, client) in open {
             let known = query::session(&*view, session).expect("the state can be read");
-            let ended = self.seen().sessions.observe(id, session, known.is_some());
-            if ended {
+            let has_just_ended = self.seen().sessions.observe(id, session, known.is_some());
+            if has_just_ended {
                 let term = state.applied().map_or(0, |position| position.term);
                 self.check_expiry(id, client, session, term);
             }
         }
     }
 
+    /// Checks that a session, which the leader of `term` has ended, was silent for its whole timeout.
     fn check_expiry(&self, id: u64, client: u64, session: SessionId, term: u64) {
         let last_keep_alive = self.trace.last_keep_alive(client);
         let leader = self.seen().election_safety.leader(term);
@@ -299,8 +319,9 @@ impl Invariants {
         self.report(sessions::check_expiry(client, silence));
     }
 
-    /// Checks the log at intervals. Reads only the entries after the commit index of the previous
-    /// check, because committed entries never change.
+    /// Checks the log, the stored vote and a leader's completeness at intervals, and counts events for the coverage.
+    ///
+    /// Each round reads only from the commit index of the last round on, because committed entries never change.
     async fn watch_log(
         self,
         id: u64,
@@ -313,9 +334,9 @@ impl Invariants {
         loop {
             let vote = log.vote();
             let (bounds, committed) = (log.bounds(), log.committed());
-            let purged = bounds.purged.map(|id| id.index);
+            let purged = bounds.purged.map(|position| position.index);
             self.count_snapshots_and_purges(id, &consensus, &state, purged);
-            // The log has failed or was closed, so the node ends.
+            // An error means that the log has failed or was closed, so the node is ending.
             let Ok(entries) = log.read(from..bounds.end).await else {
                 return;
             };
@@ -323,7 +344,10 @@ impl Invariants {
             if let Some(committed) = committed {
                 from = committed.index.min(bounds.end);
             }
-            self.report(vote.map_or(Ok(()), |vote| self.seen().votes.durable(id, &vote)));
+            if let Some(vote) = vote {
+                let vote_check = self.seen().votes.durable(id, &vote);
+                self.report(vote_check);
+            }
             let leadership = consensus.leadership();
             if leadership.is_leader {
                 self.check_leader(id, leadership.term);
@@ -333,16 +357,18 @@ impl Invariants {
         }
     }
 
+    /// Compares the last `entries` of a node's log with those of the other nodes. The log starts at the index `first`.
     fn check_log(&self, id: u64, entries: &[LogEntry], first: u64, committed: Option<LogPosition>) {
         let mut seen = self.seen();
         let seen = &mut *seen;
-        let matching = seen.log_matching.observe(id, entries, first);
+        let matching_check = seen.log_matching.observe(id, entries, first);
         let log = seen.log_matching.log(id);
-        let committed = committed.map(|committed| seen.committed.observe(id, committed, log));
-        self.report(matching);
-        self.report(committed.unwrap_or(Ok(())));
+        let commit_check = committed.map(|committed| seen.committed.observe(id, committed, log));
+        self.report(matching_check);
+        self.report(commit_check.unwrap_or(Ok(())));
     }
 
+    /// Checks that a leader has all committed entries, and was not removed.
     fn check_leader(&self, id: u64, term: u64) {
         let mut seen = self.seen();
         let seen = &mut *seen;
@@ -352,6 +378,7 @@ impl Invariants {
         self.report(seen.memberships.check_leader(id, term));
     }
 
+    /// Counts each installed snapshot and each purge of a node once.
     fn count_snapshots_and_purges(
         &self,
         id: u64,
@@ -362,9 +389,9 @@ impl Invariants {
         let installed = state.installed().map(|position| position.index);
         let events = [("snapshot installed", installed), ("log purged", purged)];
         for (event, index) in events {
-            if let Some(index) = index
-                && self.seen().counted.insert((id, event, index))
-            {
+            let Some(index) = index else { continue };
+            let is_new = self.seen().counted.insert((id, event, index));
+            if is_new {
                 let name = Party::Node(id);
                 self.trace.event(name, format_args!("{event} up to {index}"));
                 self.trace.count(event);

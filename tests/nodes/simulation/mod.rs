@@ -24,16 +24,16 @@ mod workload;
 use coverage::Coverage;
 use process::Run;
 
-/// First seed of the long test.
+/// The environment variable with the first seed of the long test.
 const SEED: &str = "QUORATE_SEED";
-/// Number of seeds of the long test.
+/// The environment variable with the number of seeds of the long test.
 const SEEDS: &str = "QUORATE_SEEDS";
 /// Seeds of the short test.
 const FEW_SEEDS: std::ops::Range<u64> = 1000..1002;
 /// Number of seeds that must cover all events in [`coverage`].
 const MANY_SEEDS: u64 = 200;
 
-fn number(variable: &str) -> Option<u64> {
+fn number_from_env(variable: &str) -> Option<u64> {
     let value = std::env::var(variable).ok()?;
     Some(value.parse().expect("a number"))
 }
@@ -80,7 +80,8 @@ fn same_seed_has_the_same_trace() {
 
 #[test]
 fn seeds_hold_invariants() {
-    if let Some(seed) = number(process::RUN_SEED) {
+    // The child process of each seed runs this test too.
+    if let Some(seed) = number_from_env(process::RUN_SEED) {
         return process::run_here(seed);
     }
     println!("{}", run_seeds(FEW_SEEDS));
@@ -89,8 +90,8 @@ fn seeds_hold_invariants() {
 #[test]
 #[ignore = "soak"]
 fn many_seeds_hold_invariants_and_cover_all_faults() {
-    let first = number(SEED).unwrap_or(FEW_SEEDS.start);
-    let count = number(SEEDS).unwrap_or(MANY_SEEDS);
+    let first = number_from_env(SEED).unwrap_or(FEW_SEEDS.start);
+    let count = number_from_env(SEEDS).unwrap_or(MANY_SEEDS);
     let coverage = run_seeds(first..first + count);
     println!("{coverage}");
     if count >= MANY_SEEDS {

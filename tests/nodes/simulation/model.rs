@@ -1,24 +1,36 @@
-//! A model of the module `probe`. The checks compare its answers with the answers of the cluster.
+//! A model of `probe`, the module that the simulated cluster runs. The checks compare the model's answers with those of
+//! the cluster.
+//!
+//! The module stores a total, a few numbered registers, and the number of broadcasts.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-/// The `Action` of a command of the module.
+/// A command of the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
+    /// Adds to the total, and returns the new total.
     Add(u64),
+    /// Sets a register to a value, and returns the old value.
     Put(u32, u64),
+    /// Compare-and-swap: the register, the expected value, and the new value. Returns the old value.
     Swap(u32, u64, u64),
+    /// Subscribes the session to later broadcasts, and returns the number of earlier ones.
     Subscribe,
+    /// Sends the number of this broadcast to all subscribers.
     Broadcast,
+    /// Sets a timer that fires after this many milliseconds.
     Timer(u64),
+    /// Writes, and then traps.
     Trap,
+    /// Writes, and then returns an error.
     Fail,
+    /// Stores this many bytes, which nobody reads.
     Fill(u32),
 }
 
-/// A `Query` of the module.
+/// A query of the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Query {
     Total,
@@ -26,7 +38,7 @@ pub enum Query {
 }
 
 impl Action {
-    /// Returns the payload of a command with this number.
+    /// Returns the payload of a command. `number` identifies the command within the run.
     pub fn encode(self, number: u64) -> Vec<u8> {
         let action = match self {
             Self::Add(amount) => json!({"add": amount}),

@@ -1,4 +1,7 @@
-//! Runs each seed in its own process.
+//! Runs each seed of the simulation in its own process.
+//!
+//! [`Run::start`] starts this test binary again, with the seed in an environment variable. The child then calls
+//! [`run_here`]. The *trace* is the list of events of a run.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -11,13 +14,13 @@ use tracing_subscriber::fmt::time::FormatTime;
 use crate::simulation::trace::Trace;
 use crate::simulation::{coverage, randomness, run};
 
-/// Seed that this process runs.
+/// The environment variable with the seed that this process runs.
 pub const RUN_SEED: &str = "QUORATE_RUN_SEED";
 /// The test that runs this seed.
 const TEST: &str = "simulation::seeds_hold_invariants";
-/// File for the trace.
+/// The environment variable with the path for the trace.
 const TRACE: &str = "QUORATE_TRACE";
-/// Filter for the log of the nodes, such as `info,openraft::replication=debug`.
+/// The environment variable with a filter for the log of the nodes, such as `info,openraft::replication=debug`.
 const LOG: &str = "QUORATE_LOG";
 /// Stack of the simulation thread, which also runs the module.
 const STACK_BYTES: usize = 64 << 20;
@@ -43,7 +46,7 @@ pub fn run_here(seed: u64) {
         .spawn(move || {
             run::run(seed, |trace| {
                 print_log();
-                drop(watch(seed, trace));
+                drop(start_watchdog(seed, trace));
             })
         })
         .expect("a thread");
@@ -88,16 +91,19 @@ fn print_violations(seed: u64, trace: &Trace) {
     }
 }
 
-/// Ends the process after [`STALL_MAX`] without an event.
-fn watch(seed: u64, trace: Trace) -> std::thread::JoinHandle<()> {
+/// Starts a thread that ends the process after [`STALL_MAX`] without an event.
+fn start_watchdog(seed: u64, trace: Trace) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
-        let mut newest = (trace.newest_us(), Instant::now());
+        // The simulated time of the newest event, and the real time at which it was first seen.
+        let mut newest_us = trace.newest_us();
+        let mut first_seen = Instant::now();
         loop {
             std::thread::sleep(Duration::from_secs(1));
             let now = trace.newest_us();
-            if now != newest.0 {
-                newest = (now, Instant::now());
-            } else if newest.1.elapsed() > STALL_MAX {
+            if now != newest_us {
+                newest_us = now;
+                first_seen = Instant::now();
+            } else if first_seen.elapsed() > STALL_MAX {
                 trace.violation(format_args!("liveness: no event after {now} us"));
                 save_trace(&trace);
                 print_violations(seed, &trace);

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
-/// 0 without a simulation. `getrandom` then returns random numbers of the operating system.
+/// The seed plus 1, or 0 without a simulation. With 0, `getrandom` returns random numbers of the operating system.
 static SEED_PLUS_ONE: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
@@ -25,7 +25,7 @@ pub fn seed_process(seed: u64) {
     SEED_PLUS_ONE.store(seed.wrapping_add(1), Ordering::SeqCst);
 }
 
-/// Returns a generator for one purpose. Each `stream` has other numbers.
+/// Returns a generator for one purpose. Each `stream` has different numbers.
 pub fn generator(seed: u64, stream: u64) -> ChaCha12Rng {
     let mut random = ChaCha12Rng::seed_from_u64(seed);
     random.set_stream(stream);

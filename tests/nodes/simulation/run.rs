@@ -1,7 +1,7 @@
 //! Runs the simulation of one seed.
 //!
-//! It starts the nodes and the clients, and injects faults. After the last fault, the cluster must recover within a time
-//! limit. Finally, the clients' history is checked against the final state.
+//! It starts the nodes and the clients, and injects faults. After the last fault, the cluster must recover within a
+//! time limit. Finally, the history (all calls of the clients, and their answers) is checked against the final state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_core::query;
 use quorate_node::RaftGroup;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::memory::Network;
@@ -24,6 +25,7 @@ use crate::simulation::workload::{WORKERS, Worker, WorkerContext};
 
 /// Result of a simulation.
 pub struct Outcome {
+    /// All events of the run, and its violations.
     pub trace: Trace,
     pub summary: String,
 }
@@ -50,6 +52,7 @@ pub fn run(seed: u64, on_start: impl FnOnce(Trace)) -> Outcome {
     })
 }
 
+/// Runs the cluster with a limit of one hour of virtual time, and writes the summary.
 async fn simulate(seed: u64, trace: Trace) -> Outcome {
     let begin = Instant::now();
     let summary = tokio::time::timeout(Duration::from_secs(3600), run_cluster(seed, trace.clone()));
@@ -69,10 +72,13 @@ async fn simulate(seed: u64, trace: Trace) -> Outcome {
     }
 }
 
+/// Starts the nodes and the clients, injects the faults, and makes the final checks. Returns the summary of the
+/// history, or an empty string if the final state could not be read.
 async fn run_cluster(seed: u64, trace: Trace) -> String {
     let invariants = Invariants::new(trace.clone());
     let checker = invariants.clone();
     let check_vote = Box::new(move |voter, vote: &_| checker.vote_granted(voter, vote));
+    // Each part has its own stream of random numbers: 1 is for the network, and 3 for the faults.
     let network = Network::random(generator(seed, 1), check_vote);
     let history = History::new(trace.clone());
     let mut cluster =
@@ -81,7 +87,8 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         cluster.start(node).await;
     }
 
-    // Start the clients.
+    // Start the clients. Workers use the client library. The others use the HTTP API: the caller sends commands and
+    // queries, the subscriber receives broadcasts, and each watcher follows a live query at one node.
     let context = WorkerContext {
         seed,
         network: network.clone(),
@@ -103,21 +110,38 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     }
     let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
     let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
-    let watch = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
-    let watchers: Vec<_> = cluster.ids().into_iter().map(watch).collect();
+    let start_watcher = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
+    let watchers: Vec<_> = cluster.ids().into_iter().map(start_watcher).collect();
 
     Faults::new(generator(seed, 3), network, trace.clone(), history.clone())
         .run(&mut cluster)
         .await;
 
-    // No more faults: all clients must end, the members must be as planned, and all nodes must become
-    // equal.
     trace.event("run", "no more faults");
-    // The faults may have kept the cluster from serving for almost the whole run.
+    // The faults may have kept the cluster from serving for almost the whole run. So let the clients go on until the
+    // history is long enough to test something.
     let deadline = Instant::now() + STEP_TIME_MAX;
     let violation = "liveness: the clients get too few answers";
     require(&trace, deadline, violation, || history.has_enough_answers()).await;
     stop.send_replace(true);
+    let mut workers = wait_for_clients(workers, caller, &trace).await;
+
+    wait_for_members(&mut cluster, &trace).await;
+    let final_state = read_final_state(context, &trace, &mut workers, subscriber, watchers).await;
+    wait_until_equal(&cluster, &invariants, &trace).await;
+    wait_for_access_list(&cluster, &trace).await;
+
+    let Some(final_state) = final_state else { return String::new() };
+    cluster.check_deployments(final_state.data_version);
+    history.check(&final_state).to_string()
+}
+
+/// Waits until the tasks of the stopped clients end. Returns the workers, which still have their sessions.
+async fn wait_for_clients(
+    workers: Vec<JoinHandle<Worker>>,
+    caller: JoinHandle<()>,
+    trace: &Trace,
+) -> Vec<Worker> {
     let mut ended = Vec::new();
     for worker in workers {
         match tokio::time::timeout(STEP_TIME_MAX * 2, worker).await {
@@ -126,25 +150,19 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         }
     }
     match tokio::time::timeout(STEP_TIME_MAX * 2, caller).await {
-        Ok(ended) => ended.expect("a client does not panic"),
+        Ok(result) => result.expect("a client does not panic"),
         Err(_) => trace.violation("liveness: the client of the HTTP API does not end"),
     }
+    ended
+}
 
-    wait_for_members(&mut cluster, &trace).await;
-    let last = read_final_state(context, &trace, &mut ended, subscriber, watchers).await;
-    wait_until_equal(&cluster, &invariants, &trace).await;
-
-    // All nodes must confirm the newest list of clients.
+/// Waits until each node has confirmed the newest list of clients in its state.
+async fn wait_for_access_list(cluster: &Cluster, trace: &Trace) {
     let version = |group: &RaftGroup| query::access_version(&*group.state().view()).ok();
-    let is_followed =
+    let is_confirmed =
         || cluster.running().all(|(_, group)| group.access().confirmed_version() == version(group));
     let violation = "liveness: a node does not confirm the newest list of clients";
-    require(&trace, Instant::now() + STEP_TIME_MAX, violation, is_followed).await;
-
-    if let Some(final_state) = &last {
-        cluster.check_deployments(final_state.data_version);
-    }
-    last.map_or_else(String::new, |final_state| history.check(&final_state).to_string())
+    require(trace, Instant::now() + STEP_TIME_MAX, violation, is_confirmed).await;
 }
 
 /// Waits for a condition. Reports a violation if it does not hold at the deadline.
@@ -172,8 +190,8 @@ async fn wait_for_members(cluster: &mut Cluster, trace: &Trace) {
     }
 }
 
-/// Reads the final state with a new client, after all timers have fired and all clients have
-/// received their requests.
+/// Reads the final state with a new client. Before that, it checks that a last broadcast reaches all subscribers, lets
+/// all timers fire, and checks that a last addition reaches all live queries.
 async fn read_final_state(
     context: WorkerContext,
     trace: &Trace,
@@ -181,6 +199,7 @@ async fn read_final_state(
     subscriber: Subscriber,
     watchers: Vec<Watcher>,
 ) -> Option<FinalState> {
+    // No other client has the id 0.
     let mut worker = match Worker::connect(context, 0).await {
         Ok(worker) => worker,
         Err(error) => {
@@ -188,26 +207,30 @@ async fn read_final_state(
             return None;
         }
     };
+
+    // The response is the number of all broadcasts.
     let Some(broadcasts) = worker.command(Action::Broadcast).await else {
         trace.violation("liveness: the command of a new client fails");
         return None;
     };
     let deadline = Instant::now() + STEP_TIME_MAX;
-    while let Some(worker) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
+    while let Some(behind) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
         if Instant::now() > deadline {
-            let name = worker.name();
+            let name = behind.name();
             trace.violation(format_args!("requests: {name} does not receive all of them"));
             break;
         }
-        worker.check_session().await;
+        behind.check_session().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let missing = "requests: the HTTP stream does not have all of them";
     require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
     subscriber.stop();
-    // The longest timer has four seconds. Replicated time runs up to 10 % slower than the clocks
-    // after it was ahead of them.
+
+    // Let all timers fire. The longest has four seconds, but replicated time runs up to 10 % slow while it is ahead of
+    // the clocks.
     tokio::time::sleep(Duration::from_secs(10)).await;
+
     let total = worker.command(Action::Add(1)).await;
     let deadline = Instant::now() + STEP_TIME_MAX;
     let is_current =
@@ -226,12 +249,11 @@ async fn wait_until_equal(cluster: &Cluster, invariants: &Invariants, trace: &Tr
     let deadline = Instant::now() + STEP_TIME_MAX;
     loop {
         let states: BTreeMap<_, _> = cluster.hosts().map(|(id, host)| (id, host.state())).collect();
+        // A state is the applied index and the hash.
         let first = states.values().next().copied().unwrap_or_default();
-        let is_equal = states.values().all(|state| *state == first);
-        if states.len() == cluster.ids().len()
-            && is_equal
-            && first.0 >= invariants.committed_index()
-        {
+        let all_run = states.len() == cluster.ids().len();
+        let all_equal = states.values().all(|state| *state == first);
+        if all_run && all_equal && first.0 >= invariants.committed_index() {
             return trace.event("run", format_args!("all nodes have applied {}", first.0));
         }
         if Instant::now() > deadline {

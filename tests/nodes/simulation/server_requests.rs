@@ -1,5 +1,8 @@
-//! Checks the requests that clients receive. Each request arrives at least once, in order, and none
-//! is missing after the subscription. A failed command sends none.
+//! Checks the *requests* that simulated clients receive: messages from the module to a session, here one for each
+//! broadcast.
+//!
+//! Each request arrives at least once, in order, and none is missing after the subscription. A failed command sends
+//! none.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -42,9 +45,10 @@ impl ReceivedRequests {
         tokio::spawn(async move {
             while let Some(request) = requests.next().await {
                 this.receive(request.id.0, &request.payload);
+                // One random number decides both the time of the work and, by its upper half, the acknowledgement.
                 let draw = random.next_u64();
                 tokio::time::sleep(Duration::from_millis(draw % WORK_MS_MAX)).await;
-                // The client delivers a dropped request again.
+                // Drop a fifth of the requests without an acknowledgement. The client delivers them again.
                 if !(draw >> 32).is_multiple_of(5) {
                     request.ack();
                 }
@@ -56,6 +60,7 @@ impl ReceivedRequests {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Checks and records the request with this id. Ids start at 1.
     pub fn receive(&self, id: u64, payload: &[u8]) {
         let name = Party::Client(self.client);
         let payload: Value = serde_json::from_slice(payload).expect("JSON");
@@ -68,9 +73,11 @@ impl ReceivedRequests {
         self.trace.count("request delivered");
         let mut state = self.state();
         let expected = state.broadcasts.len() as u64 + 1;
-        let before = id.checked_sub(2).and_then(|n| state.broadcasts.get(n as usize));
-        let follows = before.is_none_or(|before| broadcast == before + 1);
+        // Request n is at position n - 1, so its predecessor is at n - 2.
+        let previous = id.checked_sub(2).and_then(|n| state.broadcasts.get(n as usize));
+        let follows = previous.is_none_or(|previous| broadcast == previous + 1);
         let known = id.checked_sub(1).and_then(|n| state.broadcasts.get(n as usize));
+        // A repeated request must have the same broadcast as before. A new one must have the next id and broadcast.
         let is_right = match known {
             Some(known) => *known == broadcast,
             None => id == expected && follows,
@@ -89,6 +96,7 @@ impl ReceivedRequests {
         }
     }
 
+    /// Records the number of broadcasts before the subscription. Only the first call counts.
     pub fn subscribed_after(&self, broadcasts: u64) {
         self.state().subscribed_after.get_or_insert(broadcasts);
     }
@@ -100,8 +108,9 @@ impl ReceivedRequests {
         let Some(after) = state.subscribed_after else {
             return true;
         };
-        let first = state.broadcasts.first().is_none_or(|first| *first <= after + 1);
+        // `receive` has checked that there are no gaps, so only the two ends are left to check.
+        let starts_in_time = state.broadcasts.first().is_none_or(|first| *first <= after + 1);
         let last = state.broadcasts.last().copied().unwrap_or(after);
-        first && last >= broadcasts
+        starts_in_time && last >= broadcasts
     }
 }

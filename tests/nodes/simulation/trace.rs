@@ -1,5 +1,5 @@
-//! The events of a run as text, and the number of events for [`crate::simulation::coverage`]. Two runs of the
-//! same seed have the same text.
+//! The *trace* of a simulation: its events as text, its violations, and the counts for [`crate::simulation::coverage`].
+//! Two runs of the same seed have the same text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
@@ -18,13 +18,14 @@ struct Events {
     start: Instant,
     /// Time of the newest event, in microseconds since the start.
     newest_us: u128,
+    /// The last result of [`Trace::tick`].
     ticks: u64,
     text: String,
     violations: Vec<String>,
     counts: BTreeMap<String, u64>,
     /// Time of the last answer to a keep-alive, for each client.
     last_keep_alives: BTreeMap<u64, Instant>,
-    /// Commands and server requests that were sent in the current session of each client.
+    /// Client, event and request id of each call to [`Trace::count_repeated`], in the current session of that client.
     sent: BTreeSet<(u64, &'static str, u64)>,
 }
 
@@ -42,6 +43,7 @@ impl Trace {
         })))
     }
 
+    /// Adds a line with the simulated time. `party` says who acts.
     pub fn event(&self, party: impl fmt::Display, event: impl fmt::Display) {
         let mut events = self.events();
         let at = events.start.elapsed().as_micros();

@@ -1,4 +1,7 @@
-//! Clients that send random commands and queries, and record the answers in the history.
+//! Simulated clients that send random commands and queries with the real client library.
+//!
+//! They record each call and its answer in the *history*, which is checked at the end of the run. `model.rs` explains
+//! the commands. Each command has a *number*, which identifies it in the history and in the module.
 
 use std::time::Duration;
 
@@ -22,15 +25,16 @@ use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
 
-/// Number of all clients. Those of the HTTP API have the last ids.
+/// Number of clients that faults disturb: the workers, and then two clients of the HTTP API.
 pub const CLIENTS: u64 = 8;
 /// Number of clients with a session of their own, with the ids 1 to 6.
 pub const WORKERS: u64 = 6;
-/// Clients that only send queries, at short intervals. They learn about a new leader only from
+/// The ids of the clients that only send queries, at short intervals. They learn about a new leader only from
 /// answers.
 const READERS: [u64; 2] = [4, 5];
-/// Client that mostly sends keep-alives only.
+/// The id of the client that sends little besides keep-alives.
 const IDLE: u64 = 6;
+/// Number of registers of the module that the clients use.
 pub const REGISTERS: u32 = 3;
 
 /// Shared parts of a simulation that each client needs.
@@ -49,21 +53,30 @@ pub struct Worker {
     id: u64,
     random: ChaCha12Rng,
     client: Client,
+    /// The broadcasts that this session has received.
     received: ReceivedRequests,
-    /// Commands with an unknown outcome.
+    /// The number in the history and the request id of each command with an unknown outcome.
     pending: Vec<(u64, RequestId)>,
-    /// Another process had the session before, and may use the same request ids.
+    /// True after [`Self::restart`]: the earlier process still has the session, and may use the same request ids.
     is_continued: bool,
+}
+
+/// The state of a worker's session after a command.
+#[derive(PartialEq, Eq)]
+enum Session {
+    Open,
+    Ended,
 }
 
 impl Worker {
     pub async fn connect(context: WorkerContext, id: u64) -> Result<Self, ConnectError> {
+        // Each client has its own stream of random numbers, from 100 on.
         let mut random = generator(context.seed, 100 + id);
         let (client, received) = connect(&context, id, &mut random).await?;
         Ok(Self { context, id, random, client, received, pending: Vec::new(), is_continued: false })
     }
 
-    /// Sends requests until `stop` is set. Then asks for the unknown outcomes.
+    /// Sends requests until `stop` is set. Then asks the cluster for the outcomes that are still unknown.
     pub async fn run(mut self, stop: watch::Receiver<bool>) -> Self {
         let only_reads = READERS.contains(&self.id);
         if !only_reads && self.id != IDLE {
@@ -93,28 +106,35 @@ impl Worker {
         self
     }
 
+    /// Sends a random command or query. `draw` is below 100, so the width of a range is its share in percent.
     async fn send_something(&mut self, draw: u32) {
-        let number = self.random.next_u64() >> 16;
+        let operand = self.operand();
         let register = self.random.next_u32() % REGISTERS;
         let action = match draw {
             0..20 => return self.read_something().await,
             20..24 => return self.burst().await,
             24 => return self.restart().await,
-            25..45 => Action::Add(number),
-            45..60 => Action::Put(register, number),
+            25..45 => Action::Add(operand),
+            45..60 => Action::Put(register, operand),
             60..70 => match self.read(Query::Register(register)).await {
-                Some(expected) => Action::Swap(register, expected, number),
+                Some(expected) => Action::Swap(register, expected, operand),
                 None => return,
             },
             70..82 => Action::Broadcast,
-            82..88 => Action::Timer(number % 4_000),
+            82..88 => Action::Timer(operand % 4_000),
             88..92 => Action::Trap,
             92..96 => Action::Fail,
-            _ => Action::Fill(1 + (number % 6_000) as u32),
+            _ => Action::Fill(1 + (operand % 6_000) as u32),
         };
         self.command(action).await;
     }
 
+    /// Returns a random operand for a command. It has 48 bits, so that the total cannot overflow.
+    fn operand(&mut self) -> u64 {
+        self.random.next_u64() >> 16
+    }
+
+    /// Reads a random register, or the total.
     async fn read_something(&mut self) {
         let query = match self.random.next_u32() % (REGISTERS + 1) {
             REGISTERS.. => Query::Total,
@@ -128,7 +148,7 @@ impl Worker {
         let count = 2 + self.random.next_u32() % 4;
         let calls: Vec<_> = (0..count)
             .map(|_| {
-                let action = Action::Add(self.random.next_u64() >> 16);
+                let action = Action::Add(self.operand());
                 let number = self.context.history.invoke(action);
                 let client = self.client.clone();
                 async move { (number, client.call_bytes(action.encode(number)).await) }
@@ -137,21 +157,23 @@ impl Worker {
         self.context.trace.count("burst of commands");
         let mut has_ended = false;
         for (number, outcome) in futures::future::join_all(calls).await {
-            has_ended |= self.record(number, outcome);
+            if self.record(number, outcome) == Session::Ended {
+                has_ended = true;
+            }
         }
         if has_ended {
             self.connect_again().await;
         }
     }
 
-    /// Continues the session in another process while the first one has commands in progress. The
-    /// outcomes of these commands stay unknown, and they must not affect the other process.
+    /// Simulates a restart of the application: a second `Client` continues the session, while the first one still has
+    /// three commands under way. Their outcomes stay unknown, and they must not affect the second client.
     async fn restart(&mut self) {
         let Some((session, secret)) = self.client.session() else {
             return;
         };
         for _ in 0..3 {
-            let action = Action::Add(self.random.next_u64() >> 16);
+            let action = Action::Add(self.operand());
             let number = self.context.history.invoke(action);
             let client = self.client.clone();
             tokio::spawn(async move { drop(client.call_bytes(action.encode(number)).await) });
@@ -178,7 +200,8 @@ impl Worker {
         }
     }
 
-    /// Sends a command. Returns its response, or `None` without one.
+    /// Sends a command, and returns its response if there is one. If the session has ended, opens a new one. That
+    /// session subscribes to broadcasts, unless it was a subscription that failed.
     pub async fn command(&mut self, action: Action) -> Option<u64> {
         let number = self.context.history.invoke(action);
         let outcome = self.client.call_bytes(action.encode(number)).await;
@@ -186,7 +209,7 @@ impl Worker {
         if let (Action::Subscribe, Some(broadcasts)) = (action, response) {
             self.received.subscribed_after(broadcasts);
         }
-        if self.record(number, outcome) {
+        if self.record(number, outcome) == Session::Ended {
             self.connect_again().await;
             if action == Action::Subscribe {
                 return None;
@@ -206,7 +229,7 @@ impl Worker {
         Some(value)
     }
 
-    /// Returns the answer to a query and its index.
+    /// Returns the answer to a query, and the applied index of the node. If the session has ended, opens a new one.
     async fn query(&mut self, query: Vec<u8>) -> Option<(Value, u64)> {
         match self.client.query_bytes(query).await {
             Ok(QueryAnswer { applied_index, answer }) => {
@@ -215,7 +238,7 @@ impl Worker {
             }
             Err(CallError::SessionEnded { end, .. }) => {
                 self.event(format_args!("session ended: {end}"));
-                self.record_end(&end);
+                self.check_end(&end);
                 self.connect_again().await;
                 None
             }
@@ -228,36 +251,40 @@ impl Worker {
 
     /// Queries the commands that took effect and the timers that fired.
     pub async fn final_state(&mut self) -> Option<FinalState> {
+        // The module calls the state version of its data `layout`.
         let (layout, _) = self.query(b"\"layout\"".to_vec()).await?;
-        let data_version = number(&layout["number"]);
+        let data_version = as_number(&layout["number"]);
         let mut final_state = FinalState { data_version, ..FinalState::default() };
+
+        // Each entry of both lists is a pair of the number of a command and its details.
         let mut from = 0;
         loop {
             let query = json!({"executed": from});
             let (page, _) = self.query(serde_json::to_vec(&query).ok()?).await?;
             let page = page["executed"].as_array().expect("a page").clone();
             let Some(last) = page.last() else { break };
-            from = number(&last[0]) + 1;
+            from = as_number(&last[0]) + 1;
             for entry in &page {
                 let execution = Execution {
-                    times: number(&entry[1]["times"]),
-                    index: number(&entry[1]["index"]),
-                    position: number(&entry[1]["position"]),
-                    data_version: number(&entry[1]["layout"]),
+                    times: as_number(&entry[1]["times"]),
+                    index: as_number(&entry[1]["index"]),
+                    position: as_number(&entry[1]["position"]),
+                    data_version: as_number(&entry[1]["layout"]),
                 };
-                final_state.executed.insert(number(&entry[0]), execution);
+                final_state.executed.insert(as_number(&entry[0]), execution);
             }
         }
         let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
         for entry in fired["fired"].as_array().expect("firings") {
             let firing = &entry[1];
-            let firing = (number(&firing["due"]), number(&firing["at"]), number(&firing["times"]));
-            final_state.fired.insert(number(&entry[0]), firing);
+            let firing =
+                (as_number(&firing["due"]), as_number(&firing["at"]), as_number(&firing["times"]));
+            final_state.fired.insert(as_number(&entry[0]), firing);
         }
         Some(final_state)
     }
 
-    /// Opens a new session if the present one has ended. Only a call notices that.
+    /// Opens a new session if the current one has ended. Only a call notices that.
     pub async fn check_session(&mut self) {
         self.read_something().await;
     }
@@ -276,60 +303,63 @@ impl Worker {
         self.context.trace.event(self.name(), event);
     }
 
-    /// Records the outcome of a command. Returns true if the session has ended.
-    fn record(&mut self, number: u64, outcome: Result<AppliedCommand, CallError>) -> bool {
-        let history = &self.context.history;
+    /// Records the outcome of a command in the trace and in the history.
+    fn record(&mut self, number: u64, outcome: Result<AppliedCommand, CallError>) -> Session {
         match outcome {
             Ok(applied) => {
-                let (value, index) = (response(&applied), applied.commit_index);
+                let value = response(&applied);
+                let index = applied.commit_index;
                 self.event(format_args!("command {number}: {value} at {index}"));
-                let (response, index) = (value, index.0);
-                history.outcome(number, Outcome::Applied { response, index });
-                false
+                let outcome = Outcome::Applied { response: value, index: index.0 };
+                self.context.history.outcome(number, outcome);
+                Session::Open
             }
-            Err(error) => {
-                self.event(format_args!("command {number}: {error}"));
-                match error {
-                    CallError::OutcomeUnknown { request_id } => {
-                        self.context.trace.count("outcome unknown");
-                        self.pending.push((number, request_id));
-                    }
-                    CallError::OutcomeLost { .. } => self.context.trace.count("outcome lost"),
-                    // The first process used the request id before.
-                    CallError::Rejected { rejection: CallRejection::Conflict, .. }
-                        if self.is_continued =>
-                    {
-                        self.context.trace.count("request id used by both processes");
-                        history.outcome(number, Outcome::NotApplied);
-                    }
-                    CallError::Rejected { commit_index, .. } if !error.is_outcome_unknown() => {
-                        let index = commit_index.map(|index| index.0);
-                        history.outcome(number, Outcome::Rejected { index });
-                    }
-                    CallError::SessionEnded { end, request_id } => {
-                        self.record_end(&end);
-                        if request_id.is_none() {
-                            history.outcome(number, Outcome::NotApplied);
-                        }
-                        return true;
-                    }
-                    CallError::NotApplied { .. } => {
-                        history.outcome(number, Outcome::NotApplied);
-                    }
-                    other => self.context.trace.violation(format_args!("{other}")),
-                }
-                false
-            }
+            Err(error) => self.record_error(number, error),
         }
     }
 
+    /// Records a failed command. In the history, its outcome stays unknown unless the error proves another one.
+    fn record_error(&mut self, number: u64, error: CallError) -> Session {
+        self.event(format_args!("command {number}: {error}"));
+        let history = &self.context.history;
+        match error {
+            CallError::OutcomeUnknown { request_id } => {
+                self.context.trace.count("outcome unknown");
+                self.pending.push((number, request_id));
+            }
+            CallError::OutcomeLost { .. } => self.context.trace.count("outcome lost"),
+            // The process before the restart has used this request id.
+            CallError::Rejected { rejection: CallRejection::Conflict, .. } if self.is_continued => {
+                self.context.trace.count("request id used by both processes");
+                history.outcome(number, Outcome::NotApplied);
+            }
+            CallError::Rejected { commit_index, .. } if !error.is_outcome_unknown() => {
+                let index = commit_index.map(|index| index.0);
+                history.outcome(number, Outcome::Rejected { index });
+            }
+            CallError::SessionEnded { end, request_id } => {
+                self.check_end(&end);
+                // A command without a request id was never sent.
+                if request_id.is_none() {
+                    history.outcome(number, Outcome::NotApplied);
+                }
+                return Session::Ended;
+            }
+            CallError::NotApplied { .. } => {
+                history.outcome(number, Outcome::NotApplied);
+            }
+            other => self.context.trace.violation(format_args!("{other}")),
+        }
+        Session::Open
+    }
+
     /// Checks the reason for the end of the session.
-    fn record_end(&self, end: &SessionEndReason) {
+    fn check_end(&self, end: &SessionEndReason) {
         match (end, self.client.session_id()) {
             (SessionEndReason::Expired, Some(session)) => {
                 self.context.invariants.expiry_received(self.id, session);
             }
-            // The first process may have taken the session back.
+            // The process before a restart may have taken the session back.
             (SessionEndReason::Superseded, _) => self.context.trace.count("session superseded"),
             (SessionEndReason::Expired, None) => {}
             (other, _) => self.context.trace.violation(format_args!(
@@ -355,11 +385,12 @@ impl Worker {
         }
     }
 
+    /// Asks the cluster for each unknown outcome, and records it.
     async fn resolve_outcomes(&mut self) {
         for (number, request) in std::mem::take(&mut self.pending) {
             let outcome = self.client.outcome(request).await;
             self.context.trace.count("unknown outcome requested");
-            if self.record(number, outcome) {
+            if self.record(number, outcome) == Session::Ended {
                 return self.connect_again().await;
             }
         }
@@ -382,6 +413,7 @@ fn builder(context: &WorkerContext, id: u64, random: &mut ChaCha12Rng) -> Client
         .randomness(SeededRandomness(random.next_u64()))
 }
 
+/// Opens a session for the client `id`, tells the checks about it, and starts to receive its broadcasts.
 async fn connect(
     context: &WorkerContext,
     id: u64,
@@ -399,9 +431,9 @@ async fn connect(
 
 fn response(applied: &AppliedCommand) -> u64 {
     let response: Value = serde_json::from_slice(&applied.response).expect("JSON");
-    number(&response)
+    as_number(&response)
 }
 
-fn number(value: &Value) -> u64 {
+fn as_number(value: &Value) -> u64 {
     value.as_u64().expect("the module answers with a number")
 }

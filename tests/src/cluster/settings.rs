@@ -1,4 +1,4 @@
-//! Settings of a cluster, and the configuration files of its nodes.
+//! The settings with which a test starts a cluster of processes, and the configuration file that each node gets.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ pub struct Settings {
     pub nodes: u16,
     /// First module: `kv`, `counter`, `work-queue`, or the path of a file.
     pub module: String,
-    /// More lines for the table `[genesis]`.
+    /// More lines for the table `[genesis]`, which has the limits of a new cluster.
     pub genesis: String,
     /// More lines for the table `[raft]`.
     pub raft: String,
     /// More tables for each node, such as `[users]`.
     pub tables: String,
     pub profile: Profile,
-    /// An existing program, such as another release. By default, the current code is built.
+    /// An existing program, such as an older release. By default, the current code is built.
     pub binary: Option<PathBuf>,
     /// Encrypt all connections, with keys from `quorate identity`.
     pub secure: bool,
-    /// Accept clients of protocol version 1, and start leader proxies for them.
+    /// Accept clients of protocol version 1, and give each node a port that forwards them to the leader.
     pub accept_version_1: bool,
     /// Serve the HTTP API.
     pub http: bool,
@@ -36,11 +36,12 @@ pub struct Settings {
     pub heartbeat_interval: Duration,
     /// Shortest and longest election timeout.
     pub election_timeout: [Duration; 2],
-    /// Folder for the data of the nodes. By default, the cluster creates one.
+    /// Directory for the data of the nodes. By default, the cluster creates one.
     pub data: Option<PathBuf>,
     /// Value of `QUORATE_FAILPOINT`, which makes the nodes fail. Needs [`Profile::Dev`].
     pub failpoint: Option<String>,
-    /// Starts a relay to the Raft address of a node. The other nodes call the address that it returns.
+    /// Starts a TCP proxy in front of the Raft address of a node, for example to delay traffic. Returns the address of
+    /// the proxy, which the other nodes then call.
     pub relay: Option<fn(SocketAddr) -> Result<SocketAddr>>,
 }
 

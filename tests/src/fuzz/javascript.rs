@@ -1,7 +1,8 @@
 //! Fuzz targets for the two decoders in the C runtime of TypeScript modules.
 //!
-//! `json.c` parses JSON, and is compared with serde_json. `shapes.c` decodes stored values and keys, and is compared with the
-//! TypeScript library. A [`Probe`] runs them, and its module defines the functions `rewritten` and `compareShapes`.
+//! `json.c` parses JSON, and is compared with serde_json. `shapes.c` decodes stored values and keys, and is compared
+//! with the TypeScript library. A [`Probe`] runs JavaScript inside a real module, which defines the functions
+//! `rewritten` and `compareShapes`.
 //!
 //! The decoders run as WebAssembly in the simulator. So a fuzzer sees no coverage of them, and is guided only by the
 //! paths that serde_json takes.
@@ -31,7 +32,8 @@ pub fn json(probe: &mut Probe, input: &[u8]) {
     // The runtime parses the input and prints it again. The result is a string only if it has accepted the input.
     let rewritten = run(probe, &format!("return rewritten({})", byte_string(input)));
 
-    // The runtime keeps each integer exactly, even one that is too large for the `f64` of serde_json.
+    // serde_json refuses an integer that is too large for an `f64`, but the runtime keeps it exactly. So an input with
+    // that many digits in a row cannot be compared.
     let mut digit_runs = input.split(|byte| !byte.is_ascii_digit());
     if digit_runs.any(|digits| digits.len() > f64::MAX_10_EXP as usize) {
         return;

@@ -1,4 +1,5 @@
-//! Compares a JSON answer of this build with the one that a release gave. This build may add fields, but must keep all old ones.
+//! Compares a JSON answer of this build with the one that a release gave. This build may add fields, but must keep all
+//! old ones.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 const FIXED_VALUES: &str = "activation-kind applied code content-type equal healthy key manner name ok \
                             outcome status transition type unit way";
 
-/// These metrics of 0.1.0 counted relayed messages. Nodes do not relay any more.
+/// Metrics of 0.1.0 that may be missing, because what they counted is gone: nodes no longer relay messages.
 pub const WITHOUT_SUBJECT: [&str; 3] =
     ["quorate_relays_open", "quorate_relayed_connections", "quorate_relay_messages_dropped"];
 

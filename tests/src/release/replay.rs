@@ -1,6 +1,6 @@
 //! Replays a recording against real nodes, and compares the answers with those that a release gave.
 //!
-//! A recording is a file of JSON lines. The first line describes the setup:
+//! `cargo xtask freeze` makes the recordings. Each is a file of JSON lines. The first line describes the setup:
 //!
 //! | field | meaning |
 //! |---|---|
@@ -11,16 +11,21 @@
 //! | `saved` | the first values of variables. `$NAME` in a step is replaced by the value of the variable |
 //! | `ports` | names of variables that each get a free port, as `$PORT` always does |
 //!
+//! `$LEADER` and `$FOLLOWER` are the ids of two nodes at the start.
+//!
 //! Each other line is a step, and has one of these fields:
 //!
 //! | field | action |
 //! |---|---|
 //! | `run` | runs the CLI with these arguments. With `lines`, stops it after that many lines of output |
 //! | `start`, `stop` | starts the CLI with these arguments in the background, or kills the one that has them |
-//! | `admin`, `http` | sends a request to the leader, to a `follower` or to an `address`. It can have `headers`, and a `body` or a `file`. With an `identity`, it uses TLS. The bodies are those that the released CLI sends |
+//! | `admin`, `http` | sends this method and path to the leader's admin API or HTTP API |
 //! | `write` | writes `text` to this file |
 //! | `read` | reads this file into the variable that `as` names |
 //! | `kill` | kills the nodes with these ids |
+//!
+//! A request can have `headers`, and a `body` or a `file`, as the released CLI sends them. With `follower` or
+//! `address`, it goes there instead of to the leader. With an `identity`, it uses TLS.
 //!
 //! A step `run`, `admin` or `http` also says what to expect:
 //!
@@ -53,7 +58,7 @@ use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
 /// The file in the working directory that collects the standard error of background programs.
 const LOG: &str = "started.log";
 
-/// A dry run has these fields only until the next flush. `readers.rs` checks them.
+/// Fields of a dry run's report that may be missing, depending on the time of the last flush. `readers.rs` checks them.
 const DEPEND_ON_FLUSH: [&str; 2] = ["replay/cut", "replay/stopped-because"];
 
 /// Parses output as one JSON value, or as an array if it has several lines of JSON. Any other output becomes a string.
@@ -103,7 +108,8 @@ impl Replay {
         }
     }
 
-    /// Starts the nodes for the first line of a recording, by default with this build.
+    /// Prepares the working directory, and starts the nodes that `setup`, the first line of a recording, asks for.
+    /// `binary` is the `quorate` to run, by default this build.
     pub async fn start(
         setup: &Value,
         recording: &Path,
@@ -111,17 +117,8 @@ impl Replay {
         binary: Option<PathBuf>,
     ) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let path = |file: &str| directory.path().join(file);
-        symlink(modules, path("released")).unwrap();
-        // Three copies of one module with different hashes: each file ends with an empty custom section that has its name.
-        let code = fs::read(modules.join("counter-c.wasm")).unwrap();
-        for name in ['a', 'b', 'c'] {
-            // The id of a custom section, its size, the length of its name, and the name.
-            let section = [0, 2, 1, name as u8];
-            let code = [&code[..], &section[..]].concat();
-            fs::write(path(&format!("{name}.wasm")), code).unwrap();
-        }
-
+        symlink(modules, directory.path().join("released")).unwrap();
+        write_module_copies(modules, directory.path());
         if let Some(archive) = setup["data"].as_str() {
             unpack(&recording.with_file_name(archive), directory.path()).unwrap();
         }
@@ -164,6 +161,7 @@ impl Replay {
         let step = parse(&line);
         self.run_without_answer(&step);
 
+        // The remaining steps have an answer. `request` names the step in a panic.
         let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
         let (mut answer, mut problems) = self.ask(&step).await;
         if step["waits"] == true && !problems.is_empty() {
@@ -221,9 +219,10 @@ impl Replay {
         self.cluster.as_mut().expect("the recording has nodes")
     }
 
-    /// Returns the CLI with the arguments in `line`, and with output in JSON.
-    fn command(&self, line: &str) -> Command {
-        let words: Vec<&str> = ["-o", "json", "--yes"].into_iter().chain(line.split(' ')).collect();
+    /// Returns the CLI with these space-separated arguments, and with output in JSON.
+    fn command(&self, arguments: &str) -> Command {
+        let words: Vec<&str> =
+            ["-o", "json", "--yes"].into_iter().chain(arguments.split(' ')).collect();
         let mut command = match &self.cluster {
             Some(cluster) => cluster.quorate_command(&[]),
             None => self.binary.as_ref().map_or_else(quorate, Command::new),
@@ -234,9 +233,10 @@ impl Replay {
         command
     }
 
-    /// Runs the CLI until it exits, or until it has printed `lines` lines.
-    fn run(&self, line: &str, lines: Option<u64>) -> Reply {
-        let mut command = self.command(line);
+    /// Runs the CLI with `arguments` until it exits, or until it has printed `lines` lines. Without output, the answer
+    /// is its standard error.
+    fn run(&self, arguments: &str, lines: Option<u64>) -> Reply {
+        let mut command = self.command(arguments);
         let Some(lines) = lines else {
             let output = command.output().unwrap();
             let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
@@ -247,11 +247,11 @@ impl Replay {
         // A thread reads the output, so that waiting for a line can time out.
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
-        let (sender, printed) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let printed = (0..lines).map_while(|_| printed.recv_timeout(DEADLINE).ok());
+        let printed = (0..lines).map_while(|_| receiver.recv_timeout(DEADLINE).ok());
         let answer: Value = printed.map(|line| parse(&line)).collect();
         child.kill().unwrap();
         child.wait().unwrap();
@@ -269,7 +269,7 @@ impl Replay {
             let client = AdminClient::with_identity(&self.directory().join(identity)).unwrap();
             let (method, path) = line.split_once(' ').unwrap();
             let body = step["body"].as_str().unwrap_or_default();
-            // A node may not listen yet.
+            // A node may not listen yet. The default is then the code 0, and an empty answer.
             let (status, body) = client.send(address, method, path, body).await.unwrap_or_default();
             return Reply { code: status.into(), answer: parse(&body) };
         }
@@ -315,6 +315,7 @@ impl Replay {
         Reply { code, answer }
     }
 
+    /// Returns the address of the admin API or the HTTP API of the node that a step is for.
     async fn address_of_node(&mut self, step: &Value) -> SocketAddr {
         let cluster = self.cluster();
         let node = match step["follower"].as_bool() {
@@ -328,7 +329,7 @@ impl Replay {
         }
     }
 
-    /// Returns the answer to a step, and how it differs from the recorded one.
+    /// Runs a step `run`, `admin` or `http` once. Returns its answer, and how that differs from the recorded one.
     async fn ask(&mut self, step: &Value) -> (Value, Vec<String>) {
         let Reply { code, answer } = match step["run"].as_str() {
             Some(line) => self.run(line, step["lines"].as_u64()),
@@ -336,6 +337,7 @@ impl Replay {
         };
 
         let mut problems = missing(&step["answer"], &answer, "");
+        // Some fields and metrics may be missing.
         for path in DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT) {
             let allowed = format!("/{path} is gone");
             problems.retain(|problem| *problem != allowed);
@@ -364,6 +366,18 @@ impl Drop for Replay {
         {
             eprintln!("--- messages of the started programs\n{log}");
         }
+    }
+}
+
+/// Writes `a.wasm`, `b.wasm` and `c.wasm` into `directory`: copies of one module with different hashes. Each ends with
+/// an empty custom section that has its name.
+fn write_module_copies(modules: &Path, directory: &Path) {
+    let code = fs::read(modules.join("counter-c.wasm")).unwrap();
+    for name in ['a', 'b', 'c'] {
+        // The id of a custom section, its size, the length of its name, and the name.
+        let section = [0, 2, 1, name as u8];
+        let code = [&code[..], &section[..]].concat();
+        fs::write(directory.join(format!("{name}.wasm")), code).unwrap();
     }
 }
 

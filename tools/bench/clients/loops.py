@@ -17,7 +17,7 @@ VALUE = "v" * 128
 
 @dataclass
 class Tally:
-    """The calls since the last report: the microseconds of each success, the number of failures, and the first one."""
+    """The calls since the last report: the microseconds of each success, the number of failures, the first error."""
 
     latencies: list[int] = field(default_factory=list)
     failed: int = 0

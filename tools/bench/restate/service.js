@@ -1,11 +1,11 @@
-// A key-value store for Restate, in which each key is a virtual object.
-// Usage: node service.js URL
+// The key-value store that `quorate-bench compare` runs on Restate. Each key is a virtual object.
+// Usage: node service.js URL, where URL is the address to listen on.
 
 import { createServer } from "node:http2";
 import { argv, versions } from "node:process";
 import * as restate from "@restatedev/restate-sdk";
 
-// With an older one, each call would fail, and Restate would repeat it for a long time.
+// With an older Node.js, each call would fail, and Restate would repeat it for a long time.
 if (Number.parseInt(versions.node, 10) < 22) {
 	throw new Error(`the SDK needs Node.js 22 or later, not ${versions.node}`);
 }

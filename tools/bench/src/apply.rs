@@ -1,4 +1,7 @@
-//! Commands that one core can apply per second, without a network and a log.
+//! `apply`: measures how many commands one CPU core can apply per second, without a network and a log.
+//!
+//! It builds log entries with `--batch` commands each, and applies them to a state machine in this process. A last pass
+//! also times the stages of applying.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,10 +23,14 @@ use crate::machine::{Machine, StateKind, encode_entry, name};
 
 /// Sessions that send the commands.
 const SESSIONS: u8 = 8;
-/// The session of the worker, which completes jobs.
+/// The number of one more session: the worker, which completes the jobs of the module work-queue.
 const WORKER: u8 = SESSIONS;
 /// Entries that are encoded before they are applied, so that encoding is not measured.
 const ENTRIES_AHEAD: usize = 64;
+/// With large entries, fewer are encoded ahead, so that they have at most this many commands together.
+const COMMANDS_AHEAD: usize = 65_536;
+/// Commands in each entry that sets the keys before the measurement.
+const FILL_BATCH: u64 = 1024;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -86,10 +93,11 @@ struct Bench {
     kind: StateKind,
     machine: Machine,
     keys: u64,
-    /// Number of commands of each session.
+    /// Number of commands that each session has sent, which is also its last request id.
     sent: [u64; SESSIONS as usize + 1],
     random: fastrand::Rng,
-    jobs: u64,
+    /// Number of commands to work-queue so far. They alternate between submitting a job and completing it.
+    queue_commands: u64,
 }
 
 impl Bench {
@@ -101,7 +109,7 @@ impl Bench {
             keys,
             sent: [0; SESSIONS as usize + 1],
             random: fastrand::Rng::with_seed(1),
-            jobs: 0,
+            queue_commands: 0,
         };
         bench.start(module)?;
         Ok(bench)
@@ -115,9 +123,10 @@ impl Bench {
             Work::Queue => include_bytes!("../../../modules/prebuilt/work-queue.wasm"),
         };
         self.machine.start(module.unwrap_or(built_in))?;
+        // The capability tells work-queue to give its jobs to the worker.
         let sessions = (0..=WORKER).map(|session| {
             Operation::CreateSession(NewSession {
-                session: id(session),
+                session: session_id(session),
                 creation_key: CreationKey([0; 16]),
                 secret_hash: [0; 32],
                 timeout_ms: 0,
@@ -133,16 +142,21 @@ impl Bench {
         Ok(())
     }
 
+    /// Sets all keys of the module kv.
     async fn fill(&mut self) -> Result<()> {
         if !matches!(self.work, Work::KvSet | Work::KvGet) {
             return Ok(());
         }
         let mut next = 0;
         while next < self.keys {
-            let until = (next + 1024).min(self.keys);
+            let until = (next + FILL_BATCH).min(self.keys);
             let operations = (next..until).map(|number| {
                 let session = (number % u64::from(SESSIONS)) as u8;
-                self.command(session, kv::set(&key(number), VALUE), 128)
+                self.command(
+                    session,
+                    kv::set(&key(number), VALUE),
+                    FILL_BATCH / u64::from(SESSIONS),
+                )
             });
             let operations = operations.collect();
             self.machine.apply_operations(operations)?;
@@ -152,19 +166,20 @@ impl Bench {
         Ok(())
     }
 
+    /// Measures one batch size, and prints its row.
     async fn measure(&mut self, batch: usize, seconds: f64) -> Result<()> {
-        // The first pass is the warm-up. Only the last one has a meter, which costs time itself.
+        // The first pass is the warm-up. Only the last one times the stages, because that costs time itself.
         self.pass(batch, seconds / 4.0, None).await?;
-        let whole = self.pass(batch, seconds, None).await?;
-        let parts = self.pass(batch, seconds / 2.0, Some(&Driver::node()?)).await?;
-        let commands = whole.commands as f64;
-        let micros = whole.applying.as_secs_f64() * 1e6 / commands;
+        let total = self.pass(batch, seconds, None).await?;
+        let timed = self.pass(batch, seconds / 2.0, Some(&Driver::node()?)).await?;
+        let commands = total.commands as f64;
+        let micros = total.applying.as_secs_f64() * 1e6 / commands;
         let keys = match self.work {
             Work::KvSet | Work::KvGet => self.keys,
             _ => 0,
         };
-        let share: Vec<String> =
-            parts.micros().iter().map(|micros| format!("{micros:.2}")).collect();
+        let stages: Vec<String> =
+            timed.micros().iter().map(|micros| format!("{micros:.2}")).collect();
         println!(
             "{:<12}{:<7}{:>6}{:>10}{:>11.0}{:>9.2}   {}; {:.0} ms",
             name(self.work),
@@ -173,19 +188,21 @@ impl Bench {
             keys,
             1e6 / micros,
             micros,
-            share.join(" "),
-            whole.waiting.as_secs_f64() * 1e3,
+            stages.join(" "),
+            total.waiting.as_secs_f64() * 1e3,
         );
         Ok(())
     }
 
+    /// Applies entries of `batch` commands for `seconds`. With a `clock`, also times the stages.
     async fn pass(&mut self, batch: usize, seconds: f64, clock: Option<&Driver>) -> Result<Pass> {
         let mut pass = Pass::default();
         while pass.applying.as_secs_f64() < seconds {
-            let ahead = ENTRIES_AHEAD.min(65_536 / batch.max(1)).max(1);
+            let ahead = (COMMANDS_AHEAD / batch.max(1)).clamp(1, ENTRIES_AHEAD);
             let entries: Vec<_> =
                 (0..ahead).map(|_| encode_entry(self.operations(batch))).collect();
             for bytes in &entries {
+                // The stopwatch counts decoding as part of `core`. So decode once more, to time it alone.
                 let began = Instant::now();
                 if clock.is_some() {
                     drop(Entry::decode(bytes).context("an entry does not decode")?);
@@ -194,13 +211,13 @@ impl Bench {
                 let began = Instant::now();
                 let meter = clock.map(Stopwatch::start);
                 let applied = self.machine.apply(bytes, meter.as_ref())?;
-                for (sum, spent) in
-                    pass.stages.iter_mut().zip(meter.iter().flat_map(Stopwatch::spent))
-                {
-                    *sum += spent;
+                if let Some(meter) = &meter {
+                    for (sum, spent) in pass.stages.iter_mut().zip(meter.spent()) {
+                        *sum += spent;
+                    }
                 }
                 pass.applying += began.elapsed();
-                pass.commands += check(&applied)?;
+                pass.commands += count_commands(&applied)?;
                 let began = Instant::now();
                 self.machine.wait_for_capacity().await?;
                 pass.waiting += began.elapsed();
@@ -209,8 +226,9 @@ impl Bench {
         Ok(pass)
     }
 
+    /// Returns the operations of one entry.
     fn operations(&mut self, batch: usize) -> Vec<Operation> {
-        // A client has about this many commands in flight if an entry has `batch`.
+        // The number of commands that a client has in flight: about its share of two entries.
         let window = (2 * batch / usize::from(SESSIONS)).max(4) as u64;
         let mut operations = Vec::with_capacity(batch + 1);
         for n in 0..batch {
@@ -225,36 +243,40 @@ impl Bench {
                     let key = self.random_key();
                     self.command(session, kv::get(&key), window)
                 }
-                Work::Queue if self.jobs.is_multiple_of(2) => {
-                    self.jobs += 1;
+                Work::Queue if self.queue_commands.is_multiple_of(2) => {
+                    self.queue_commands += 1;
                     let job = br#"{"submit":{"capability":"bench=v1","payload":"p"}}"#;
                     self.command(session, job.to_vec(), window)
                 }
                 Work::Queue => {
-                    let job = self.jobs.div_ceil(2);
-                    self.jobs += 1;
+                    // Complete the job that the last command has submitted. Jobs are numbered from 1.
+                    let job = self.queue_commands.div_ceil(2);
+                    self.queue_commands += 1;
                     let done = format!(r#"{{"done":{{"job":{job},"result":"r"}}}}"#);
-                    self.command(WORKER, done.into_bytes(), 8 * window)
+                    // The worker answers for all sessions, so its window is as large as theirs together.
+                    self.command(WORKER, done.into_bytes(), u64::from(SESSIONS) * window)
                 }
             };
             operations.push(operation);
         }
+        // The module has pushed each job to the worker as a request. Acknowledge those of the completed jobs.
         if self.work == Work::Queue {
             operations.push(Operation::Acknowledge {
-                session: id(WORKER),
+                session: session_id(WORKER),
                 generation: Generation(1),
-                up_to: RequestId(self.jobs / 2),
+                up_to: RequestId(self.queue_commands / 2),
             });
         }
         operations
     }
 
+    /// Returns the next command of a session. The state keeps the responses to its last `window` commands.
     fn command(&mut self, session: u8, payload: Vec<u8>, window: u64) -> Operation {
         let sent = &mut self.sent[usize::from(session)];
         *sent += 1;
         Operation::Command {
             header: CommandHeader {
-                session: id(session),
+                session: session_id(session),
                 generation: Generation(1),
                 request: RequestId(*sent),
                 lowest_pending: RequestId((*sent).saturating_sub(window).max(1)),
@@ -268,12 +290,12 @@ impl Bench {
     }
 }
 
-fn id(session: u8) -> SessionId {
+fn session_id(session: u8) -> SessionId {
     SessionId([session + 1; 16])
 }
 
-/// Returns the number of commands. Fails if one failed.
-fn check(applied: &EntryResult) -> Result<u64> {
+/// Returns the number of commands. Fails if a command has failed.
+fn count_commands(applied: &EntryResult) -> Result<u64> {
     let mut commands = 0;
     for result in &applied.results {
         match result {
@@ -285,6 +307,7 @@ fn check(applied: &EntryResult) -> Result<u64> {
     Ok(commands)
 }
 
+/// The totals of one pass.
 #[derive(Debug, Default)]
 struct Pass {
     commands: u64,
@@ -292,11 +315,12 @@ struct Pass {
     decoding: Duration,
     /// In the order of [`Stopwatch::spent`].
     stages: [Duration; 6],
+    /// Time spent waiting for flushes, which `applying` does not include.
     waiting: Duration,
 }
 
 impl Pass {
-    /// Returns the time of each phase per command, in microseconds. Decoding is the first phase.
+    /// Returns the time of each stage per command, in microseconds. Decoding is split off from the stage `core`.
     fn micros(&self) -> [f64; 7] {
         let of = |duration: Duration| duration.as_secs_f64() * 1e6 / self.commands as f64;
         let [core, instance, guest, calls, state, hash] = self.stages;

@@ -1,4 +1,5 @@
-//! The cost of a continuous backup for the cluster, and the time and memory of `backup extract`.
+//! `backup`: measures how much a continuous backup slows a cluster down, and the time and memory that `quorate backup
+//! extract` needs to turn the archive into a snapshot file.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -14,7 +15,7 @@ use crate::library::LibrarySession;
 use crate::{cluster, load};
 
 const SESSIONS: usize = 8;
-/// Pause between two looks at the memory of `extract`.
+/// Interval at which the memory of `extract` is read.
 const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, clap::Args)]
@@ -52,8 +53,9 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     for &commands in &arguments.commands {
         let mut cluster = cluster::start(binary).await?;
         let backup = Backup::start(&mut cluster).await?;
-        // The library repeats a command that the leader refuses, which happens in a run of minutes.
+        // Use the client library, because it repeats a command that the leader refuses. That happens in a long run.
         let nodes = cluster.endpoints().join(",");
+        // The number of commands of session `n`. Adding `n` spreads the remainder, so the shares add up to `commands`.
         let share = |n| (commands + n) / SESSIONS;
         let sets = |n| random_sets(n, arguments.keys).take(share(n));
         let (in_flight, phase) = (arguments.in_flight, Arc::default());
@@ -77,7 +79,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     Ok(())
 }
 
-/// Uses a new cluster, so that all measurements begin with the same data and log.
+/// Measures the rate of sets. Uses a new cluster, so that all measurements begin with the same data and log.
 async fn sets_per_second(
     binary: Option<&Path>,
     arguments: &Arguments,
@@ -97,19 +99,21 @@ async fn sets_per_second(
     Ok(count / seconds)
 }
 
-/// Returns the time and the peak of the resident memory.
+/// Runs `backup extract`. Returns its time, and its peak resident memory in bytes.
 async fn extract(cluster: &Cluster, archive: &Path) -> Result<(Duration, u64)> {
     let mut command = cluster.quorate_command(&["backup", "extract"]);
     command.arg(cluster.folder().join("snapshot")).arg("--from").arg(archive);
     // The system's directory for temporary files may be in memory.
     command.env("TMPDIR", cluster.folder()).stdout(Stdio::null());
-    let (started, mut peak_bytes) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut peak_bytes = 0;
     let mut process = command.spawn()?;
     loop {
         if let Some(status) = process.try_wait()? {
             ensure!(status.success(), "{command:?}: {status}");
             return Ok((started.elapsed(), peak_bytes));
         }
+        // Keep the last reading if the process has just ended.
         peak_bytes = Usage::of(process.id()).map_or(peak_bytes, |usage| usage.peak_bytes);
         tokio::time::sleep(POLL).await;
     }
@@ -131,8 +135,10 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Waits until the archive has all entries, and returns its line of `backup list`. A backup that
-    /// has skipped entries was too cheap, so a gap is an error.
+    /// Waits until the archive has all entries. Returns the archive's *span* from `backup list`, which has its range of
+    /// entries, its size and its number of snapshots.
+    ///
+    /// Fails if the backup has skipped entries, because it would then look too cheap.
     async fn wait_until_current(&self, cluster: &mut Cluster) -> Result<Value> {
         let leader = cluster.wait_for_leader().await?;
         let index = cluster.status(leader).await?.applied_index;

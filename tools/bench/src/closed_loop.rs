@@ -1,4 +1,9 @@
-//! Closed loops: a fixed number of requests is in flight, and each response starts the next one.
+//! Generates load for the benchmarks in closed loops: a fixed number of requests is in flight, and each response starts
+//! the next request.
+//!
+//! [`start`] opens the connections, a [`Phase`] says when to measure and when to stop, and [`total`] collects the
+//! latencies. Here one connection pipelines its requests. `loops.rs` is the generator for comparisons with other
+//! systems.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -29,12 +34,12 @@ pub(crate) trait Connection: Sized + Send + 'static {
     fn response(&mut self) -> impl Future<Output = Result<u64>> + Send;
 }
 
-/// Returns requests that set `keys` keys in a fixed pseudo-random order, without an end.
+/// Returns requests that set `keys` keys in a fixed pseudo-random order, endlessly.
 pub(crate) fn random_sets(seed: usize, keys: u64) -> impl Iterator<Item = Request> + Send {
     random_keys(seed, keys).map(Request::Set)
 }
 
-/// Phase of a measurement. All its connections share it.
+/// Says whether a load is warming up, being measured, or ending. All its connections share it.
 #[derive(Debug, Default)]
 pub(crate) struct Phase {
     state: AtomicU8,
@@ -55,6 +60,7 @@ impl Phase {
         started.elapsed().as_secs_f64()
     }
 
+    /// Ends the warm-up. From now on, latencies are recorded.
     pub(crate) fn measure(&self) {
         self.state.store(Self::MEASURE, Ordering::Relaxed);
     }
@@ -130,7 +136,7 @@ pub(crate) async fn set_each<C: Connection>(
 }
 
 /// Opens up to `connections` connections. Keeps `in_flight` requests in flight over all of them until
-/// `phase` ends. `requests` returns the requests of a connection.
+/// `phase` ends. `requests` returns the requests of the connection with this number.
 pub(crate) async fn start<C: Connection, R: Record, I>(
     address: &str,
     in_flight: usize,

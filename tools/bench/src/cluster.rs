@@ -1,4 +1,4 @@
-//! The Quorate cluster that is measured.
+//! Starts and connects to the Quorate cluster that the benchmarks measure.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! A *system* is a kind of server together with the client that calls it, and a *peer* is any system but Quorate.
 //! Each round starts each system anew, and measures the requested parts (`measurements.rs`). The results are the
 //! medians of the rounds (`results.rs`), followed by ratios (`ratios.rs`). README.md has the method.
+//!
+//! A [`Driver`] makes the load, either in this process or in a child process. [`Measurements`] collects the rows of one
+//! system, and skips the parts that were not requested.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -178,15 +181,16 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
         arguments.writes = vec![1];
     }
     if !arguments.launched {
-        // This returns only with an error. The new process comes back here with `--launched`.
+        // Build what is missing, and then replace this process with one that has `--launched`. `exec` returns only an
+        // error, so the match has no arms.
         match launch::exec(binary, &arguments)? {}
     }
 
     let mut systems = systems_in_order(&arguments);
     let mut results = Results::default();
     for round in 1..=arguments.rounds {
-        // With delays, also measure the least time that a replicated write can take.
-        let limit = if arguments.delayed { Some(Limit::measure()?) } else { None };
+        // With delays, also measure the least time that a replicated write can take: a round trip and a sync.
+        let lower_bound = if arguments.delayed { Some(Limit::measure()?) } else { None };
         for &system in &systems {
             eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
             let rows = Box::pin(measure(system, binary, &arguments)).await;
@@ -196,8 +200,10 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
             }
             for row in rows.with_context(|| name(system))? {
                 eprintln!("  {row}");
-                if let Some(beside) = limit.as_ref().and_then(|limit| limit.beside(&row)) {
-                    results.add(system, beside);
+                if let Some(bound) = &lower_bound
+                    && let Some(comparison) = bound.beside(&row)
+                {
+                    results.add(system, comparison);
                 }
                 results.add(system, row);
             }
@@ -246,16 +252,18 @@ async fn measure(
     if arguments.delayed {
         settings.relay = Some(delays::relay);
     }
-    let peers = || {
+    // The clients of etcd, ZooKeeper and NATS are in the load program in `peers/`.
+    let load_program = || {
         let program = arguments.peers.as_deref().context("--peers is missing")?;
         anyhow::Ok(Driver::Program(LoadProgram::new(program, name(system))))
     };
     match system {
         SystemName::Quorate | SystemName::Baseline => measure_rust(settings, arguments).await,
-        SystemName::Etcd => measure_all::<Etcd>(peers()?, arguments).await,
-        SystemName::ZooKeeper => measure_all::<ZooKeeper>(peers()?, arguments).await,
+        SystemName::Etcd => measure_all::<Etcd>(load_program()?, arguments).await,
+        SystemName::ZooKeeper => measure_all::<ZooKeeper>(load_program()?, arguments).await,
+        // NATS has all parts but transfers.
         SystemName::Nats => {
-            let mut nats = start::<Nats>(peers()?, arguments).await?;
+            let mut nats = start::<Nats>(load_program()?, arguments).await?;
             nats.writes_and_reads().await?;
             nats.sessions().await?;
             nats.failover().await
@@ -272,11 +280,14 @@ async fn measure(
         SystemName::EtcdPython => {
             measure_writes_and_reads::<Etcd>(clients::etcd(Language::Python)?, arguments).await
         }
+        // Quorate's HTTP API, from Rust, TypeScript or Python, with either build.
         _ => measure_http(system.language(), settings, arguments).await,
     }
 }
 
 /// Measures Quorate through the Rust client. Transfers need a different module, so they get a cluster of their own.
+///
+/// After the writes and after the transfers, `equal_hash` checks that all nodes have the same data.
 async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     if arguments.parts.iter().any(|part| *part != Part::Transfers) {
@@ -331,6 +342,7 @@ async fn measure_writes_and_reads<S: System>(
     Ok(peer.rows)
 }
 
+/// Measures a peer that has all parts.
 async fn measure_all<S: System>(driver: Driver, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut peer = start::<S>(driver, arguments).await?;
     peer.writes_and_reads().await?;

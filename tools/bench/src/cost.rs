@@ -20,12 +20,13 @@ pub(crate) struct Cost {
     pub(crate) load_cpu: Duration,
     /// Largest resident memory of a server, in bytes.
     pub(crate) resident_max: u64,
-    /// Most threads of a server.
+    /// Largest number of threads of a server.
     pub(crate) threads_max: u64,
 }
 
 impl Cost {
-    /// Lets `phase` measure for `length`, and ends it.
+    /// Measures a load in this process for `length`, and then ends its `phase`. `usages` reads the usage of each
+    /// server.
     pub(crate) async fn measure(
         phase: &Phase,
         length: Duration,
@@ -37,7 +38,7 @@ impl Cost {
         cost
     }
 
-    /// Measures the servers and the process `load` for `length`.
+    /// Measures the servers and the process with the id `load` for `length`.
     pub(crate) async fn during(
         length: Duration,
         load: u32,

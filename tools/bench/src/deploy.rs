@@ -1,4 +1,7 @@
-//! Pauses of commands during the deployment of a module.
+//! `deploy`: measures how long commands pause while a module is deployed.
+//!
+//! Clients write all the time. Each deployment gets a *window* of time, which is compared with an equally long one
+//! without a deployment. A *gap* is a time in which no command was acknowledged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use crate::timeline::{Timeline, Window};
 use crate::{cluster, load};
 
 const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
-/// Pause between windows, for work that the last deployment left.
+/// Pause between windows, so that the nodes can finish the work of the last deployment.
 const PAUSE: Duration = Duration::from_millis(500);
 const DEPLOY_TIMEOUT: &str = "60s";
 
@@ -46,7 +49,9 @@ pub(crate) struct Arguments {
 
 /// Two windows of the same length: one with a deployment, and one without.
 struct Pair {
+    /// The start of the window without a deployment.
     without: Instant,
+    /// The start of the window with the deployment.
     with: Instant,
     length: Duration,
     /// Time that `quorate module deploy` took.
@@ -73,7 +78,10 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     let load = load::start_sets(&mut cluster, in_flight, sessions, arguments.keys, &phase).await?;
     tokio::time::sleep(Duration::from_secs_f64(arguments.warm_up)).await;
     deploy(&cluster, &file(0)).await?;
-    let (mut new, mut known) = (Vec::new(), Vec::new());
+
+    // The measurements with a version that the nodes must compile first, and with one that they have compiled before.
+    let mut new = Vec::new();
+    let mut known = Vec::new();
     let window = Duration::from_secs_f64(arguments.window);
     for round in 1..=arguments.rounds {
         new.push(measure(&mut cluster, file(round), window).await?);
@@ -99,7 +107,7 @@ async fn measure(cluster: &mut Cluster, file: PathBuf, window: Duration) -> Resu
     tokio::time::sleep(length - took).await;
     let activation = activation_time(cluster).await?.saturating_sub(before);
     if length > window {
-        // The first window was too short, so measure another one.
+        // The deployment took longer than the window without one. Both must be equally long, so repeat that window.
         tokio::time::sleep(PAUSE).await;
         without = Instant::now();
         tokio::time::sleep(length).await;
@@ -107,7 +115,7 @@ async fn measure(cluster: &mut Cluster, file: PathBuf, window: Duration) -> Resu
     Ok(Pair { without, with, length, took, activation })
 }
 
-/// Returns the time in which the leader has applied all activations.
+/// Returns the total time that the leader has spent applying activations.
 async fn activation_time(cluster: &mut Cluster) -> Result<Duration> {
     let leader = cluster.wait_for_leader().await?;
     let metrics = cluster.metrics(leader).await?;
@@ -144,7 +152,8 @@ fn print_pairs(what: &str, pairs: &[Pair], timeline: &Timeline) {
         ms(activation.median),
         ms(activation.max),
     );
-    let (mut without, mut with) = (Vec::new(), Vec::new());
+    let mut without = Vec::new();
+    let mut with = Vec::new();
     for pair in pairs {
         without.push(timeline.window(pair.without, pair.length));
         with.push(timeline.window(pair.with, pair.length));
@@ -163,7 +172,7 @@ fn print_pairs(what: &str, pairs: &[Pair], timeline: &Timeline) {
     );
 }
 
-/// Prints the totals of some windows, and returns their longest gaps.
+/// Prints the totals of some windows, and returns the median and maximum of their longest gaps.
 fn print_windows(what: &str, windows: &[Window]) -> Spread {
     let gaps = Spread::of(windows.iter().map(|window| window.longest_gap));
     let mut all = Latencies::default();

@@ -1,4 +1,4 @@
-//! Time of an fdatasync on the disk of the nodes: no durable command can be faster.
+//! Measures the time of an fdatasync on the disk of the nodes. No durable command can be faster.
 
 use std::env;
 use std::fs::OpenOptions;

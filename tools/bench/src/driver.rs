@@ -18,7 +18,7 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 /// Interval between two checks whether the first responses have arrived.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Says where the loops of a load run.
+/// Says where the loops of a load run. Each loop makes one call after the other (`loops.rs`).
 pub(crate) enum Driver {
     /// In this process. The function starts them.
     Here(fn(Job) -> Loops),
@@ -70,9 +70,10 @@ pub(crate) enum RunningLoad {
 }
 
 impl RunningLoad {
-    /// Lets the load run for `length`, and returns its calls and their cost. `servers` reads the servers' resource usage.
+    /// Lets the load run for `length`, and returns its calls and their cost. `servers` reads the servers' resource
+    /// usage.
     ///
-    /// The tally has all calls since the warm-up or the last measurement, so call this directly after either.
+    /// The [`Tally`] counts all calls since the warm-up or the last measurement, so call this directly after either.
     pub(crate) async fn measure(
         &mut self,
         length: Duration,

@@ -1,4 +1,4 @@
-//! Commands per second and latency, with and without encryption.
+//! `encryption`: measures commands per second and latency, on a cluster with encryption and on one without.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::requests::VALUE;
 
 /// Clients that share the commands.
 const CLIENTS: usize = 8;
-/// Time before each measurement.
+/// The load runs for this time before each measurement begins.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
@@ -57,6 +57,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     Ok(())
 }
 
+/// Runs `in_flight` writers, each of which has one command in flight. Returns the latencies of all of them.
 async fn measure(
     cluster: &Cluster,
     secure: bool,
@@ -65,33 +66,46 @@ async fn measure(
 ) -> Result<Latencies> {
     let mut clients = Vec::new();
     for _ in 0..CLIENTS.min(in_flight) {
-        let builder = Client::builder(cluster.endpoints());
-        clients.push(if secure {
-            let keys = CurveTransport::from_folder(cluster.keys().join("billing"))?;
-            builder.transport(keys).connect().await?
-        } else {
-            builder.connect().await?
-        });
+        clients.push(connect(cluster, secure).await?);
     }
     let begin = Instant::now() + WARM_UP;
     let end = begin + Duration::from_secs(seconds);
-    let callers = (0..in_flight).map(|number| {
+    let writers = (0..in_flight).map(|number| {
         let client = clients[number % clients.len()].clone();
-        tokio::spawn(async move {
-            let (key, mut latencies) = (format!("key-{number}"), Latencies::default());
-            while Instant::now() < end {
-                let sent = Instant::now();
-                client.call_bytes(kv::set(&key, VALUE)).await?;
-                if sent >= begin {
-                    latencies.add(sent.elapsed());
-                }
-            }
-            anyhow::Ok(latencies)
-        })
+        tokio::spawn(write_until(client, number, begin, end))
     });
     let mut latencies = Latencies::default();
-    for called in try_join_all(callers).await? {
-        latencies.extend(called?);
+    for of_writer in try_join_all(writers).await? {
+        latencies.extend(of_writer?);
+    }
+    Ok(latencies)
+}
+
+async fn connect(cluster: &Cluster, secure: bool) -> Result<Client> {
+    let builder = Client::builder(cluster.endpoints());
+    if !secure {
+        return Ok(builder.connect().await?);
+    }
+    // `billing` is the client for which a secure test cluster has keys.
+    let transport = CurveTransport::from_folder(cluster.keys().join("billing"))?;
+    Ok(builder.transport(transport).connect().await?)
+}
+
+/// Sets the key with this number again and again, until `end`. Returns the latencies of the commands from `begin` on.
+async fn write_until(
+    client: Client,
+    number: usize,
+    begin: Instant,
+    end: Instant,
+) -> Result<Latencies> {
+    let key = format!("key-{number}");
+    let mut latencies = Latencies::default();
+    while Instant::now() < end {
+        let sent = Instant::now();
+        client.call_bytes(kv::set(&key, VALUE)).await?;
+        if sent >= begin {
+            latencies.add(sent.elapsed());
+        }
     }
     Ok(latencies)
 }

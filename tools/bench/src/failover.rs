@@ -1,4 +1,4 @@
-//! Time from the death of the leader to the next response.
+//! `failover`: kills one leader after the other, and measures the time until a client gets its next response.
 
 use std::time::{Duration, Instant};
 

@@ -42,20 +42,20 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     }
     println!();
 
-    let mut keys_present = 0;
+    let mut keys_stored = 0;
     let mut first_rate = None;
     for &keys in &arguments.keys {
-        ensure!(keys > keys_present, "the numbers of keys must ascend");
+        ensure!(keys > keys_stored, "the numbers of keys must ascend");
 
         // Add the new keys while one follower is down, and time its catch-up.
-        let behind = if arguments.rates_only { None } else { Some(cluster.follower().await?) };
-        if let Some(behind) = behind {
-            cluster.kill_node(behind)?;
+        let lagging = if arguments.rates_only { None } else { Some(cluster.follower().await?) };
+        if let Some(follower) = lagging {
+            cluster.kill_node(follower)?;
         }
-        load::set_each(&mut cluster, keys_present..keys, SESSIONS).await?;
-        keys_present = keys;
-        let catch_up = match behind {
-            Some(behind) => Some((behind, restart(&mut cluster, behind).await?)),
+        load::set_each(&mut cluster, keys_stored..keys, SESSIONS).await?;
+        keys_stored = keys;
+        let caught_up = match lagging {
+            Some(follower) => Some((follower, time_restart(&mut cluster, follower).await?)),
             None => None,
         };
 
@@ -72,7 +72,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
         print!("{keys:>10} {rate:>9.0} {ratio:>14.2} {memory_mib:>11}");
 
         // Time a snapshot, and the restart of a follower that is up to date.
-        if let Some((behind, catch_up)) = catch_up {
+        if let Some((follower, catch_up)) = caught_up {
             let started = Instant::now();
             let file = cluster.folder().join("snapshot");
             let path = file.to_string_lossy();
@@ -80,8 +80,8 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
             ensure!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
             let snapshot = started.elapsed().as_secs_f64();
 
-            cluster.stop_node(behind).await?;
-            let restart = restart(&mut cluster, behind).await?;
+            cluster.stop_node(follower).await?;
+            let restart = time_restart(&mut cluster, follower).await?;
             let size_mib = file.metadata()?.len() >> 20;
             print!(" {restart:>10.1} {snapshot:>11.1} {catch_up:>11.1} {size_mib:>9}");
         }
@@ -91,7 +91,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
 }
 
 /// Starts a node again, and returns the seconds until it has caught up.
-async fn restart(cluster: &mut Cluster, node: NodeId) -> Result<f64> {
+async fn time_restart(cluster: &mut Cluster, node: NodeId) -> Result<f64> {
     let started = Instant::now();
     cluster.restart_node(node)?;
     wait_until_caught_up(cluster, node).await?;

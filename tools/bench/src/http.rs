@@ -114,9 +114,10 @@ fn take_response(bytes: &mut BytesMut) -> Result<Option<BytesMut>> {
     };
     let head = std::str::from_utf8(&bytes[..end])?;
     let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-    let (_, length) = length.with_context(|| format!("a response has no length: {head}"))?;
-    let length = end + 4 + length.trim().parse::<usize>()?;
+    let header = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    let (_, body_length) = header.with_context(|| format!("a response has no length: {head}"))?;
+    // The head, the four bytes that end it, and the body.
+    let length = end + 4 + body_length.trim().parse::<usize>()?;
     if bytes.len() < length {
         return Ok(None);
     }

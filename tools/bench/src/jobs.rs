@@ -1,8 +1,10 @@
 //! `jobs`: measures the overhead of typed jobs, with one worker in Rust and then one in TypeScript.
 //!
-//! The jobs do nothing. For each worker, it measures the delay from the command that submits a job until the module's
-//! `onDone` has run, and then the jobs per second. The cluster has three nodes. The module is in TypeScript, the slower
-//! language, so this needs Node.js and npm.
+//! A typed job is a task that a module queues, and that a worker outside the cluster runs.
+//!
+//! These jobs do nothing. For each worker, the benchmark measures the delay from the command that submits a job until
+//! the module's `onDone` has run, and then the jobs per second. The cluster has three nodes. The module is in
+//! TypeScript, the slower language, so this needs Node.js and npm.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +23,8 @@ use crate::cluster;
 const IDLE: TypedJobs<Option<String>> = TypedJobs::new("idle");
 /// Number of loops that submit jobs while the throughput is measured.
 const SUBMITTERS: u64 = 32;
-/// `submit` adds a job. `follow` does too, and `onDone` then sends a notice to the calling session.
+/// The command `submit` adds a job. The command `follow` adds a job whose payload is the caller's session. When that
+/// job is done, `onDone` sends a message to the session, which [`measure`] waits for.
 const MODULE: &str = r#"import { command, defineModule, jobs, query, requests, t } from "quorate";
 
 const notices = requests(t.null());
@@ -108,7 +111,7 @@ async fn measure(worker: &str, cluster: &Cluster, jobs: u64) -> Result<()> {
         client.call_bytes(br#""follow""#.to_vec()).await?;
         notices.next().await.context("the session has ended")?.ack();
         delays_ms.push(began.elapsed().as_secs_f64() * 1000.0);
-        // The acknowledgement must not delay the next job.
+        // Let the cluster handle the acknowledgement first, so that it does not delay the next job.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     delays_ms.sort_by(f64::total_cmp);

@@ -1,8 +1,9 @@
-//! Live queries on one follower: the time from the response to a command until the new answers arrive, and the
-//! memory of a subscription.
+//! `live`: measures live queries on one follower: the time from the response to a command until the new answers arrive,
+//! and the memory of a subscription.
 //!
-//! Each key of kv has ten subscriptions. Their queries are scans with different limits, so they share no run. The
-//! value of a key is the number of its writes. If an answer is skipped, its write counts as arrived with the next.
+//! Each key of the module kv has ten subscriptions. Their queries are scans with different limits, so the node must run
+//! each one. The value of a key is the number of its writes. A stream may skip a value, and that write then counts as
+//! arrived with the next answer.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,7 +28,7 @@ use crate::loops::Caller as _;
 mod visitors;
 
 const SUBSCRIPTIONS_PER_KEY: usize = 10;
-/// Connections that write. Each key has only one, so its writes are in order.
+/// Connections that write. Each key has only one writer, so its writes are in order.
 const WRITERS: usize = 25;
 /// Streams that are being opened at one time.
 const OPENING_MAX: usize = 100;
@@ -55,8 +56,25 @@ pub(crate) struct Arguments {
     seconds: usize,
 }
 
-/// A key, the number of its write, and the time of a response or an answer.
-type Seen = (usize, usize, Instant);
+/// A write that is to be sent.
+struct PlannedWrite {
+    key: usize,
+    value: usize,
+    due: Instant,
+}
+
+/// The response to a write.
+struct Response {
+    key: usize,
+    at: Instant,
+}
+
+/// An answer of a live query.
+struct Answer {
+    subscription: usize,
+    value: usize,
+    at: Instant,
+}
 
 pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
     if let Some(visitors) = arguments.visitors {
@@ -88,6 +106,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     Ok(())
 }
 
+/// Subscribes at a follower, writes at the leader at a fixed rate, and prints a row of results.
 async fn measure(
     mut cluster: Cluster,
     keys: usize,
@@ -95,22 +114,25 @@ async fn measure(
     arguments: &Arguments,
 ) -> Result<()> {
     let leader = cluster.wait_for_leader().await?;
-    let node = cluster.follower().await?;
-    let writes_to = cluster.http_address(leader);
-    let address = cluster.http_address(node);
+    let follower = cluster.follower().await?;
+    let leader_address = cluster.http_address(leader);
+    let address = cluster.http_address(follower);
     let subscriptions = keys * SUBSCRIPTIONS_PER_KEY;
-    // The first query of a node creates threads and instances.
+
+    // The first query of a node creates threads and instances, which must not count as the memory of subscriptions.
     drop(subscribe(address, &[0], keys).await?);
-    let idle = cluster.usage(node)?;
+    let idle = cluster.usage(follower)?;
     let numbers: Vec<usize> = (0..subscriptions).collect();
     let opening = numbers.chunks(per_stream).map(|numbers| subscribe(address, numbers, keys));
     let streams: Vec<_> =
         futures::stream::iter(opening).buffer_unordered(OPENING_MAX).try_collect().await?;
-    let subscribed = cluster.usage(node)?;
-    let runs = async || {
-        Ok::<_, anyhow::Error>(cluster.metrics(node).await?.get("quorate_live_query_runs_total"))
+    let subscribed = cluster.usage(follower)?;
+    let query_runs = async || {
+        Ok::<_, anyhow::Error>(
+            cluster.metrics(follower).await?.get("quorate_live_query_runs_total"),
+        )
     };
-    let runs_before = runs().await?;
+    let runs_before = query_runs().await?;
 
     let total = arguments.writes * arguments.seconds;
     let (done, is_done) = watch::channel(false);
@@ -119,27 +141,32 @@ async fn measure(
     let began = Instant::now();
     let due =
         |write: usize| began + Duration::from_secs_f64(write as f64 / arguments.writes as f64);
+    // Write number n goes to the key `n % keys`, and sets it to the number of its writes so far.
+    let plan = |n: usize| PlannedWrite { key: n % keys, value: n / keys + 1, due: due(n) };
     let writers = (0..WRITERS).map(|writer| {
-        let own = (0..total).filter(|write| write % keys % WRITERS == writer);
-        tokio::spawn(write(
-            writes_to,
-            own.map(|write| (write % keys, write / keys + 1, due(write))).collect(),
-        ))
+        let own = (0..total).filter(|n| n % keys % WRITERS == writer);
+        tokio::spawn(write(leader_address, own.map(plan).collect()))
     });
+    // `responses[key][n]` is the time of the response to the write that has set the key to n + 1.
     let mut responses = vec![Vec::new(); keys];
     for written in try_join_all(writers).await? {
-        written?.into_iter().for_each(|(key, _, at)| responses[key].push(at));
+        for Response { key, at } in written? {
+            responses[key].push(at);
+        }
     }
     let seconds = began.elapsed().as_secs_f64();
-    let busy = cluster.usage(node)?.cpu - subscribed.cpu;
-    let runs = runs().await? - runs_before;
+    let busy = cluster.usage(follower)?.cpu - subscribed.cpu;
+    let runs = query_runs().await? - runs_before;
+    // Give the last answers time to arrive.
     tokio::time::sleep(Duration::from_secs(3)).await;
     done.send_replace(true);
 
     let mut delays = Vec::new();
+    // The last value that each subscription has delivered.
     let mut newest = vec![0; subscriptions];
     for answers in try_join_all(readers).await? {
-        for (subscription, value, at) in answers? {
+        for Answer { subscription, value, at } in answers? {
+            // An answer delivers all writes to its key since the last answer.
             let covered = &responses[subscription % keys][newest[subscription]..value];
             delays.extend(covered.iter().map(|response| at.saturating_duration_since(*response)));
             newest[subscription] = value;
@@ -170,7 +197,7 @@ fn key(number: usize) -> String {
     format!("key-{number:07}")
 }
 
-/// Opens a stream with these subscriptions, and takes its first event.
+/// Opens a stream with these subscriptions, and takes its first event. Subscription n watches the key `n % keys`.
 async fn subscribe(
     address: SocketAddr,
     numbers: &[usize],
@@ -178,6 +205,7 @@ async fn subscribe(
 ) -> Result<Events<TcpStream>> {
     let query = |number: &usize| {
         let start = key(number % keys);
+        // The range has only one key. The limits differ, so that the subscriptions of a key cannot share a run.
         let limit = 2 + number / keys;
         (
             number.to_string(),
@@ -192,35 +220,40 @@ async fn subscribe(
     Ok(events)
 }
 
-/// Returns the subscription, the value and the time of each answer.
+/// Collects the answers of a stream until `is_done` changes.
 async fn read(
     mut events: Events<TcpStream>,
     mut is_done: watch::Receiver<bool>,
-) -> Result<Vec<Seen>> {
-    let mut seen = Vec::new();
+) -> Result<Vec<Answer>> {
+    let mut answers = Vec::new();
     let mut done = std::pin::pin!(is_done.changed());
     loop {
         let event = tokio::select! {
             event = events.next_or_comment() => event?.context("a stream has ended")?,
-            _ = &mut done => return Ok(seen),
+            _ = &mut done => return Ok(answers),
         };
         ensure!(event.kind != "end", "a stream has ended: {}", event.data);
         for (name, answer) in event.data.as_object().into_iter().flatten() {
             let value = answer["answer"]["range"]["entries"][0]["value"].as_str();
             let value = value.with_context(|| format!("no value in {answer}"))?;
-            seen.push((name.parse()?, value.parse()?, Instant::now()));
+            answers.push(Answer {
+                subscription: name.parse()?,
+                value: value.parse()?,
+                at: Instant::now(),
+            });
         }
     }
 }
 
-/// Sends each write at its time, or after the response to the one before. Returns the times of the responses.
-async fn write(address: SocketAddr, mut writes: Vec<Seen>) -> Result<Vec<Seen>> {
+/// Sends each write when it is due, but not before the response to the last one.
+async fn write(address: SocketAddr, writes: Vec<PlannedWrite>) -> Result<Vec<Response>> {
+    let mut responses = Vec::with_capacity(writes.len());
     let mut connection = HttpConnection::<KvRoutes>::connect(&address.to_string()).await?;
-    for (number, value, at) in &mut writes {
-        sleep_until(*at).await;
-        let body = json!({"key": key(*number), "value": value.to_string()});
+    for planned in writes {
+        sleep_until(planned.due).await;
+        let body = json!({"key": key(planned.key), "value": planned.value.to_string()});
         connection.post("/v1/call/set", &body.to_string(), Idempotency::NewKey).await?;
-        *at = Instant::now();
+        responses.push(Response { key: planned.key, at: Instant::now() });
     }
-    Ok(writes)
+    Ok(responses)
 }

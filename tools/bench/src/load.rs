@@ -1,4 +1,7 @@
-//! Commands per second, latency, CPU time and memory under load.
+//! `load`: measures commands per second, latency, CPU time and memory of three nodes with the module kv. It also prints
+//! how long each stage of a command takes.
+//!
+//! Other benchmarks use the functions at the end to start their load.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,17 +55,7 @@ enum Generator {
 }
 
 pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<()> {
-    let cpu_before = cpu(&cluster)?;
-    tokio::time::sleep(IDLE_TIME).await;
-    let idle = (cpu(&cluster)? - cpu_before).as_secs_f64() / IDLE_TIME.as_secs_f64();
-    let fsync = disk::fdatasync(cluster.folder())?;
-    let [median, p99, _] = fsync.quantiles();
-    println!("fdatasync of a 4 KiB page: median {median} us, 99th percentile {p99} us");
-    println!(
-        "idle nodes: up to {} MiB each, {:.1} % of one processor together",
-        mebibytes(resident(&cluster)?),
-        idle * 100.0
-    );
+    print_idle_costs(&cluster).await?;
     if arguments.fill {
         let started = Instant::now();
         set_each(&mut cluster, 0..arguments.keys, arguments.sessions).await?;
@@ -100,6 +93,23 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     cluster::check_equal(&cluster).await
 }
 
+/// Measures and prints the time of a sync to disk, and the memory and CPU time of the nodes without load.
+async fn print_idle_costs(cluster: &Cluster) -> Result<()> {
+    let cpu_before = cpu(cluster)?;
+    tokio::time::sleep(IDLE_TIME).await;
+    let idle = (cpu(cluster)? - cpu_before).as_secs_f64() / IDLE_TIME.as_secs_f64();
+    let fsync = disk::fdatasync(cluster.folder())?;
+    let [median, p99, _] = fsync.quantiles();
+    println!("fdatasync of a 4 KiB page: median {median} us, 99th percentile {p99} us");
+    println!(
+        "idle nodes: up to {} MiB each, {:.1} % of one processor together",
+        mebibytes(resident(cluster)?),
+        idle * 100.0
+    );
+    Ok(())
+}
+
+/// Starts a load with `in_flight` commands, warms it up, and measures it.
 async fn measure(
     cluster: &mut Cluster,
     in_flight: usize,
@@ -159,6 +169,7 @@ pub(crate) fn cpu(cluster: &Cluster) -> Result<Duration> {
     Ok(usages(cluster)?.iter().map(|usage| usage.cpu).sum())
 }
 
+/// Returns the resident memory of the largest node, in bytes.
 pub(crate) fn resident(cluster: &Cluster) -> Result<u64> {
     let resident = usages(cluster)?.into_iter().map(|usage| usage.resident_bytes);
     resident.max().context("a cluster has nodes")

@@ -3,7 +3,7 @@
 //! All load programs follow the same protocol:
 //!
 //! - Their last four arguments are the fields of a [`Job`]: address, work, loops in flight, and size.
-//! - They answer each line on standard input with a [`Tally`], as one line of JSON.
+//! - They answer each line on standard input with a [`Tally`] of the calls since the last one, as one line of JSON.
 //! - They stop their loops and exit when standard input is closed.
 
 use std::ffi::OsString;

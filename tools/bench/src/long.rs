@@ -1,8 +1,8 @@
 //! `long`: measures whether writes over HTTP stay fast for many minutes.
 //!
-//! Nodes store the response to each idempotency key for a while, and a short run hides the costs that grow with these.
-//! One client writes to three nodes with the module kv. The program prints a line for each window of 20 s, and at the
-//! end compares the later windows with the first ones.
+//! Nodes store the response to each idempotency key for a while, and a short run hides the costs that grow with
+//! their number. One client writes to three nodes with the module kv. The program prints a line for each window of
+//! 20 s, and at the end compares the later windows with the first ones.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

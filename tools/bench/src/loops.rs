@@ -24,7 +24,7 @@ const CONNECTIONS: usize = 8;
 const BACKOFF: Duration = Duration::from_millis(10);
 /// Time between the attempts to write while there is no leader.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
-/// An attempt keeps running for this long, because on a slow disk its responses come late.
+/// Time limit of such an attempt. It overlaps with later ones, because on a slow disk its response comes late.
 const ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
 /// A client of a key-value store.
@@ -69,7 +69,7 @@ pub(crate) enum Work {
 /// Describes one load.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
-    /// Host and port of the server.
+    /// Host and port of the server. For [`Work::Failover`], several of them with commas between.
     pub(crate) address: String,
     pub(crate) work: Work,
     /// Number of loops.
@@ -140,6 +140,7 @@ pub(crate) struct Loops {
 }
 
 impl Loops {
+    /// Runs the loops in a task. `run` gets the state in which they count their calls.
     pub(crate) fn spawn<F>(run: impl FnOnce(Arc<Progress>) -> F) -> Self
     where
         F: Future<Output = Result<()>> + Send + 'static,
@@ -181,9 +182,11 @@ struct LoopCaller<C> {
     caller: C,
 }
 
-/// Connects all loops, and then runs them. The loops that share a connection share a task.
-async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
-    // A busy server is slow to accept connections, so the load begins after the last one.
+/// Returns a caller for each loop, grouped by connection.
+///
+/// The first [`CONNECTIONS`] loops open one each, and the others join them in turn. If the client cannot share a
+/// connection, each loop opens its own.
+async fn connect_loops<C: Caller>(job: &Job) -> Result<Vec<Vec<LoopCaller<C>>>> {
     let mut connections: Vec<Vec<LoopCaller<C>>> = Vec::new();
     for number in 0..job.in_flight {
         // A loop that creates sessions needs a connection of its own.
@@ -197,7 +200,13 @@ async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
             connections.push(vec![LoopCaller { number, caller }]);
         }
     }
+    Ok(connections)
+}
 
+/// Connects all loops, and then runs them. The loops that share a connection share a task.
+async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
+    // A busy server is slow to accept connections, so the load begins after the last one.
+    let connections = connect_loops::<C>(&job).await?;
     let mut tasks = JoinSet::new();
     for callers in connections {
         let start = |LoopCaller { number, caller }: LoopCaller<C>| {
@@ -212,6 +221,7 @@ async fn run<C: Caller>(job: Job, progress: Arc<Progress>) -> Result<()> {
     Ok(())
 }
 
+/// Makes one call after the other, until the job is done or must stop.
 async fn run_loop<C: Caller>(
     mut caller: C,
     loop_number: usize,

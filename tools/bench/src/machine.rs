@@ -1,4 +1,5 @@
-//! The replicated state machine in this process, without a network and a log.
+//! Runs the replicated state machine in this process, without a network and a log, for the benchmarks `apply` and
+//! `migrate`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -35,6 +36,7 @@ pub(crate) enum StateKind {
 pub(crate) struct Machine {
     state: State,
     engine: Arc<Engine>,
+    /// The index of the last applied entry.
     index: u64,
 }
 
@@ -60,7 +62,7 @@ impl Machine {
         }
     }
 
-    /// Activates the first module, and completes genesis.
+    /// Writes the first entries of a cluster (its genesis): activates the module, and turns on the newest behaviour.
     pub(crate) fn start(&mut self, code: &[u8]) -> Result<ModuleHash> {
         let hash = self.store_module(code)?;
         let activated = self.apply_operations(vec![Operation::Activate {
@@ -73,6 +75,7 @@ impl Machine {
         }
         let levels = FeatureLevels { core: levels::NEWEST, ..FeatureLevels::default() };
         self.apply_operations(vec![Operation::RaiseLevels(levels)])?;
+        // The mark ends the genesis. Its value is arbitrary here.
         self.apply_operations(vec![Operation::GenesisMark { genesis: [1; 32] }])?;
         Ok(hash)
     }
@@ -82,15 +85,17 @@ impl Machine {
         self.apply(&encode_entry(operations), None)
     }
 
-    /// Applies an encoded entry, and commits its writes.
+    /// Applies an encoded entry, and commits its writes. `meter` times the stages.
     pub(crate) fn apply(&mut self, bytes: &[u8], meter: Option<&Stopwatch>) -> Result<EntryResult> {
         self.index += 1;
+        // With a meter, the reads of the view and the commit of the writes are timed too.
         let view = self.state.view();
         let view = match meter {
             Some(meter) => meter.reading(view),
             None => view,
         };
         let meter_of_core = meter.map(|meter| Arc::new(meter.clone()) as Arc<dyn Meter>);
+        // The empty list means that no operation is skipped.
         let mut applied =
             apply_skipping(&view, &*self.engine, self.index, bytes, &[], meter_of_core)?;
         drop(view);
@@ -112,6 +117,7 @@ impl Machine {
     }
 }
 
+/// Encodes a log entry. Its time and its random seed are arbitrary.
 pub(crate) fn encode_entry(operations: Vec<Operation>) -> Vec<u8> {
     let entry = Entry { time_us: 0, seed: [7; 16], operations };
     entry.encode()
@@ -136,7 +142,8 @@ impl State {
                 let folder = tempfile::tempdir()?;
                 let disk = Arc::new(FileDisk::open(folder.path())?);
                 let identity = Identity { cluster: [1; 16], node: 1, incarnation: [1; 16] };
-                let (log, options) = (Arc::new(NoLog), Options::default());
+                let log = Arc::new(NoLog);
+                let options = Options::default();
                 let store = StateStore::open(disk, Driver::node()?, log, identity, options)?;
                 Self::Store(store, folder)
             }
@@ -174,6 +181,7 @@ impl State {
     }
 }
 
+/// The data in memory. The lock lets a commit change it while it is shared as a view.
 #[derive(Debug, Default)]
 struct Map(RwLock<InMemoryState>);
 

@@ -1,4 +1,7 @@
-//! Keys that a migration rewrites per second, in one entry and in steps.
+//! `migrate`: measures how many keys a migration rewrites per second, in one log entry and in steps.
+//!
+//! The state machine runs in this process, with the module in `migrate.wat`. *Fuel* is the budget of WebAssembly
+//! instructions.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +19,7 @@ const SOURCE: &str = include_str!("migrate.wat");
 const KEY_BYTES: usize = 16;
 /// Larger values would not fit into the buffer of the module.
 const VALUE_BYTES_MAX: u32 = 1 << 10;
-/// Bytes that one command writes before the migration.
+/// Bytes that each command writes while the state is filled.
 const FILL_BYTES: usize = 512 << 10;
 const SESSION: SessionId = SessionId([1; 16]);
 
@@ -50,6 +53,7 @@ enum Rewrite {
     Key,
 }
 
+/// The parameters of one measurement.
 #[derive(Debug, Clone, Copy)]
 struct Case {
     kind: StateKind,
@@ -80,7 +84,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         "undo ms"
     );
     for &rewrite in &arguments.rewrite {
-        let most = most_keys(rewrite, arguments.value_bytes).await?;
+        let one_entry_max = keys_max(rewrite, arguments.value_bytes).await?;
         for &kind in &arguments.state {
             let case = |keys, step_keys| Case {
                 kind,
@@ -89,10 +93,12 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
                 value_bytes: arguments.value_bytes,
                 step_keys,
             };
-            let fitting = arguments.keys.iter().filter(|keys| **keys < most);
-            for keys in fitting.chain([&most]) {
+            // In one entry: each number of keys that fits, and the largest possible one.
+            let fitting = arguments.keys.iter().filter(|keys| **keys < one_entry_max);
+            for keys in fitting.chain([&one_entry_max]) {
                 case(*keys, None).measure(arguments.runs).await?;
             }
+            // In steps: the highest number of keys, with each size of a step.
             let Some(keys) = arguments.keys.iter().max() else {
                 continue;
             };
@@ -105,25 +111,27 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Estimates how many keys one entry can migrate with the default limits, from a migration of 1000
-/// keys.
-async fn most_keys(rewrite: Rewrite, value_bytes: u32) -> Result<u64> {
+/// Estimates how many keys one entry can migrate with the default limits, from a migration of 1000 keys. Prints the
+/// limits by written bytes and by fuel, and returns the lower one.
+async fn keys_max(rewrite: Rewrite, value_bytes: u32) -> Result<u64> {
     let keys = 1000;
     let trial = Case { kind: StateKind::Map, rewrite, keys, value_bytes, step_keys: None };
     let limits = ModuleLimits::default();
     let by_fuel = limits.fuel_per_command * keys / trial.once().await?.fuel;
-    let deleted = match rewrite {
+    // Moving a value also writes the deletion of its old key.
+    let deleted_bytes = match rewrite {
         Rewrite::Value => 0,
         Rewrite::Key => KEY_BYTES,
     };
-    let by_writes = limits.write_bytes_max / (trial.record_bytes() + deleted) as u64;
+    let by_writes = limits.write_bytes_max / (trial.record_bytes() + deleted_bytes) as u64;
     println!(
         "the limits of one entry: {by_writes} keys by the written bytes, {by_fuel} keys by fuel"
     );
-    // Leave some fuel for the first and the last scan.
+    // Leave 0.1 % of the fuel for the first and the last scan.
     Ok(by_writes.min(by_fuel - by_fuel / 1000))
 }
 
+/// The result of one migration.
 struct Measured {
     /// Time until the new module is active. Commands wait for this long.
     took: Duration,
@@ -131,11 +139,12 @@ struct Measured {
     longest: Duration,
     entries: u32,
     fuel: u64,
-    /// Time to delete the undo records afterwards. Commands do not wait for this.
+    /// Time to delete the old values afterwards, which were kept to undo a failure. Commands do not wait for this.
     clearing: Duration,
 }
 
 impl Case {
+    /// Migrates `runs` times, and prints a row with the median run.
     async fn measure(self, runs: usize) -> Result<()> {
         let mut all = Vec::new();
         for _ in 0..runs.max(1) {
@@ -143,7 +152,7 @@ impl Case {
         }
         all.sort_unstable_by_key(|measured| measured.took);
         let per_second = |measured: &Measured| self.keys as f64 / measured.took.as_secs_f64();
-        let (least, most) = (&all[all.len() - 1], &all[0]);
+        let (slowest, fastest) = (&all[all.len() - 1], &all[0]);
         let median = &all[all.len() / 2];
         let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
         println!(
@@ -154,7 +163,7 @@ impl Case {
             self.step_keys.map_or_else(|| "all".to_owned(), |keys| keys.to_string()),
             median.entries,
             per_second(median),
-            format!("{:.0} to {:.0}", per_second(least), per_second(most)),
+            format!("{:.0} to {:.0}", per_second(slowest), per_second(fastest)),
             ms(median.took),
             ms(median.longest),
             median.fuel as f64 / self.keys as f64,
@@ -163,6 +172,7 @@ impl Case {
         Ok(())
     }
 
+    /// Returns the size of a *record*: a key with its value.
     fn record_bytes(&self) -> usize {
         KEY_BYTES + self.value_bytes as usize
     }
@@ -178,6 +188,7 @@ impl Case {
         measured
     }
 
+    /// Stores all keys, with commands of one session.
     async fn fill(&self, machine: &mut Machine) -> Result<()> {
         machine.apply_operations(vec![Operation::CreateSession(NewSession {
             session: SESSION,
@@ -187,10 +198,11 @@ impl Case {
             numbering: RequestNumbering::Consecutive,
             capabilities: [].into(),
         })])?;
-        let at_once = (FILL_BYTES / self.record_bytes()) as u64;
-        let (mut next, mut request) = (0, 0);
+        let keys_per_command = (FILL_BYTES / self.record_bytes()) as u64;
+        let mut next = 0;
+        let mut request = 0;
         while next < self.keys {
-            let until = (next + at_once).min(self.keys);
+            let until = (next + keys_per_command).min(self.keys);
             request += 1;
             let command = Operation::Command {
                 header: CommandHeader {
@@ -212,10 +224,10 @@ impl Case {
         Ok(())
     }
 
-    /// Returns the keys and values from `next` to `until`.
-    fn records(&self, next: u64, until: u64) -> Vec<u8> {
+    /// Returns the records with the numbers `from..until`, as the payload of a command. Each key begins with `a`.
+    fn records(&self, from: u64, until: u64) -> Vec<u8> {
         let mut records = Vec::with_capacity(FILL_BYTES);
-        for number in next..until {
+        for number in from..until {
             let width = KEY_BYTES - 1;
             records.extend_from_slice(format!("a{number:0width$}").as_bytes());
             records.resize(records.len() + self.value_bytes as usize, b'v');
@@ -223,6 +235,8 @@ impl Case {
         records
     }
 
+    /// Activates the module `second` in place of `first`, and applies each step that a leader would propose. The steps
+    /// after the activation delete the old values.
     async fn migrate(
         &self,
         machine: &mut Machine,
@@ -239,6 +253,7 @@ impl Case {
         let activate = Operation::Activate {
             expected: Some(first),
             hash: second,
+            // The number of keys that the module may rewrite in one step.
             argument: self.step_keys.unwrap_or(u32::MAX).to_le_bytes().to_vec(),
         };
         let mut operation = Some(activate);
@@ -269,7 +284,7 @@ impl Case {
         Ok(measured)
     }
 
-    /// Returns a version of the module with the records.
+    /// Returns version 1 or 2 of the module. Version 2 has the migration.
     fn module(&self, version: u32) -> Result<Vec<u8>> {
         let migrates_from = match version {
             1 => "",
@@ -278,6 +293,7 @@ impl Case {
         let manifest = format!(
             r#"{{"name":"records","version":"{version}.0.0","abi":1,"state-version":{version},"migrates-from":[{migrates_from}],"codec":"raw"}}"#
         );
+        // 119 is `w`, the new first byte of a value. 98 is `b`, the new first byte of a key.
         let rewrite = match self.rewrite {
             Rewrite::Value => "(i32.store8 (local.get $value) (i32.const 119))",
             Rewrite::Key => {
@@ -285,6 +301,8 @@ impl Case {
                  (i32.store8 (local.get $key) (i32.const 98))"
             }
         };
+        // The placeholders in `migrate.wat`. A scan returns each record after two lengths of 4 bytes. It starts at the
+        // key at address 1024, to which the module appends a zero byte to get past the last key.
         let numbers = [
             ("{KEY}", KEY_BYTES),
             ("{VALUE}", self.value_bytes as usize),
@@ -296,8 +314,8 @@ impl Case {
         let mut source = SOURCE
             .replace("{MANIFEST}", &manifest.replace('"', "\\\""))
             .replace("{REWRITE}", rewrite);
-        for (place, number) in numbers {
-            source = source.replace(place, &number.to_string());
+        for (placeholder, number) in numbers {
+            source = source.replace(placeholder, &number.to_string());
         }
         wat::parse_str(source).context("parse the text of the module")
     }

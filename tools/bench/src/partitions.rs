@@ -1,8 +1,12 @@
 //! `partitions`: measures what a second partition gains, and what messages between partitions cost.
 //!
+//! A *partition* is one of several clusters that divide the data of a service. A message waits in the *outbox* of its
+//! partition until the relay carries it to the other one.
+//!
 //! The module is the template `partitioned`, a bank, with one more command that only burns CPU time. The first table
 //! compares the rate of that command on one and on two partitions. The second table has transfers from partition 1
-//! to partition 2, whose messages `quorate relay` carries: their rate with a full outbox, and the delay of a single one.
+//! to partition 2, whose messages `quorate relay` carries: their rate with a full outbox, and the delay of a single
+//! one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -59,8 +63,10 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     let project = tempfile::tempdir()?;
     let module = build(&quorate, project.path())?;
 
-    let one = Service::start(&quorate, &module, 1, 1).await?;
-    let two = Service::start(&quorate, &module, 2, 1).await?;
+    // One and two partitions, each with a single node.
+    let nodes = 1;
+    let one = Service::start(&quorate, &module, 1, nodes).await?;
+    let two = Service::start(&quorate, &module, 2, nodes).await?;
     println!("commands/s that keep the apply thread busy\none partition     two   ratio");
     for _ in 0..ROUNDS {
         let single = one.compute(arguments.seconds).await?;
@@ -72,7 +78,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     println!("\nnodes in each partition   messages/s   lone message: median      p99");
     for nodes in [1, 3] {
         let service = Service::start(&quorate, &module, 2, nodes).await?;
-        let (rate, _relay) = service.carry(arguments.messages).await?;
+        let (rate, _relay) = service.measure_relay(arguments.messages).await?;
         let [median, p99] = service.lone_messages().await?;
         println!("{nodes:>23}{rate:>13.0}{median:>20.1} ms{p99:>6.1} ms");
     }
@@ -115,6 +121,7 @@ impl Service {
         let builders = clusters.iter().map(|cluster| Client::builder(cluster.endpoints()));
         let client = PartitionedClient::new(builders)?;
         client.connect().await?;
+        // The name of an account is its partition key. Try names until one belongs to the partition.
         let account_in = |partition| {
             let mut names = (0..10_000).map(|number| format!("account-{number}"));
             names.find(|name| partition_of(name, count) == partition).context("no key fits")
@@ -123,10 +130,10 @@ impl Service {
         let quorate = quorate.to_owned();
         let service = Self { quorate, directory, client, accounts, _clusters: clusters };
 
-        // The first account gets the money for all transfers.
         for account in &service.accounts {
             service.call(account, json!({ "open": { "account": account } })).await?;
         }
+        // The first account gets the money for all transfers.
         let account = &service.accounts[0];
         service
             .call(account, json!({ "deposit": { "account": account, "amount": 1_000_000 } }))
@@ -150,6 +157,7 @@ impl Service {
             }
             Ok(count)
         };
+        // `IN_FLIGHT` senders for each account, and so for each partition.
         let senders = (0..IN_FLIGHT).flat_map(|_| &self.accounts).map(&send);
         let count: u64 = try_join_all(senders).await?.iter().sum();
         Ok(count as f64 / began.elapsed().as_secs_f64())
@@ -168,8 +176,9 @@ impl Service {
         Ok(serde_json::from_slice(&answer.answer)?)
     }
 
-    /// Fills the outbox, and then starts the relay. Returns its messages per second, startup included, and the running relay.
-    async fn carry(&self, messages: u64) -> Result<(f64, Process)> {
+    /// Fills the outbox, and then starts the relay. Returns its messages per second, startup included, and the running
+    /// relay.
+    async fn measure_relay(&self, messages: u64) -> Result<(f64, Process)> {
         let per_sender = messages / IN_FLIGHT;
         let send = async |_| -> Result<()> {
             for _ in 0..per_sender {

@@ -1,4 +1,4 @@
-//! Queries and commands per second, alone and at the same time.
+//! `queries`: measures queries and commands per second, first each alone and then both at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +66,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     cluster::check_equal(&cluster).await
 }
 
+/// Formats the rate, in a column of `width`, with the median and the 99th percentile.
 fn columns(latencies: &Latencies, seconds: f64, width: usize) -> String {
     let [median, p99, _] = latencies.quantiles();
     format!("{:>width$.0} {median:>8} {p99:>8}", latencies.count() / seconds)

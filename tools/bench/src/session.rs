@@ -1,4 +1,5 @@
-//! A Quorate session without the client library, so that it leaves the processor to the nodes.
+//! A minimal client of the session protocol for benchmarks. It needs less CPU time than the client library, which
+//! leaves more to the nodes on the same machine.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -45,12 +46,13 @@ impl Session {
     }
 
     async fn ask_for_session(&mut self) -> Result<ServerMessage> {
-        /// The cluster is new, so these keys are not in use.
+        /// Each session needs its own creation key. The cluster is new, so a counter is enough.
         static NEXT_KEY: AtomicU64 = AtomicU64::new(1);
         let key = u128::from(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
         self.put(&ClientMessage::CreateSession {
             nonce: Nonce::new(1).context("one is not zero")?,
             creation_key: CreationKey(key.to_be_bytes()),
+            // The default timeout.
             timeout_ms: 0,
             capabilities: Capabilities::default(),
         })?;
@@ -63,6 +65,7 @@ impl Session {
             ServerMessage::SessionCreated { .. } => {}
             other => bail!("no session: {other:?}"),
         }
+        // The node follows up with the list of members.
         match self.message().await? {
             ServerMessage::TopologyChanged { .. } => Ok(()),
             other => bail!("no topology: {other:?}"),
@@ -83,6 +86,7 @@ impl Session {
         }
     }
 
+    /// Queues a message, which the next read sends.
     fn put(&mut self, message: &ClientMessage) -> Result<()> {
         Envelope::Bare.encode(&message.encode()?, &mut self.wire.outgoing);
         Ok(())

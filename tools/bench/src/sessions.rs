@@ -1,4 +1,5 @@
-//! Costs of sessions: creating them, single requests, queries, and idle sessions.
+//! `sessions`: measures the costs of sessions: creating them, single requests, queries, and keeping idle sessions
+//! alive.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
 
     println!();
     for &count in &arguments.idle {
-        // A new cluster, so that its memory does not have traces of earlier sessions.
+        // Use a new cluster, so that earlier sessions do not count towards its memory.
         let mut cluster = cluster::start(binary).await?;
         idle(&mut cluster, count, arguments.seconds).await?;
     }
@@ -69,7 +70,8 @@ fn print_latencies(what: &str, latencies: &Latencies) {
     println!("{what:<52} {median:>9} {p99:>9} {max:>9}");
 }
 
-/// Measures requests that wait for the response to the one before.
+/// Measures latencies with only one request in flight: of a new session, a command, a query, and the redirect from a
+/// follower to the leader.
 async fn single_requests(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster::leader_address(cluster).await?;
     let mut creations = Latencies::default();
@@ -81,7 +83,8 @@ async fn single_requests(cluster: &mut Cluster) -> Result<()> {
     print_latencies("connect and create a session", &creations);
 
     let client = cluster::connect(cluster).await?;
-    let (mut commands, mut queries) = (Latencies::default(), Latencies::default());
+    let mut commands = Latencies::default();
+    let mut queries = Latencies::default();
     for n in 0..SINGLE_REQUESTS {
         let started = Instant::now();
         client.call_bytes(kv::set("key", &n.to_string())).await?;
@@ -123,27 +126,30 @@ pub(crate) async fn start_queries(
     closed_loop::start::<Session, _, _>(&leader, in_flight, QUERY_SESSIONS, phase, queries).await
 }
 
-/// Measures sessions that only send keep-alives.
+/// Opens `count` sessions that only send keep-alives. Prints the memory that each needs, and the leader's CPU load.
 async fn idle(cluster: &mut Cluster, count: usize, seconds: u64) -> Result<()> {
     let address = cluster::leader_address(cluster).await?;
     let leader = cluster.wait_for_leader().await?;
     let follower = cluster.follower().await?;
+    // Waits for `seconds`, and returns the share of one CPU that the leader has used meanwhile.
     let cpu_of_leader = async |cluster: &Cluster| {
         let before = cluster.usage(leader)?.cpu;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let used = cluster.usage(leader)?.cpu.saturating_sub(before);
         anyhow::Ok(used.as_secs_f64() / seconds as f64)
     };
+
+    // Let the new cluster settle, and measure it without sessions.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let before = [cluster.usage(leader)?, cluster.usage(follower)?];
     let cpu_without = cpu_of_leader(cluster).await?;
 
-    let mut living = JoinSet::new();
+    let mut keep_alive_tasks = JoinSet::new();
     for n in 0..count {
         let session = Session::open(&address).await?;
         // Spread the keep-alives over the interval.
         let first = KEEP_ALIVE_INTERVAL.mul_f64(n as f64 / count as f64);
-        living.spawn(session.stay_alive(first));
+        keep_alive_tasks.spawn(session.stay_alive(first));
     }
     // Wait until the new sessions are flushed, and the memory for creating them is free.
     tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
@@ -161,7 +167,8 @@ async fn idle(cluster: &mut Cluster, count: usize, seconds: u64) -> Result<()> {
     );
     let sessions = cluster.status(leader).await?.sessions;
     ensure!(usize::try_from(sessions)? == count, "only {sessions} sessions are alive");
-    match living.try_join_next() {
+    // A task ends only if its session has failed.
+    match keep_alive_tasks.try_join_next() {
         None => Ok(()),
         Some(ended) => ended?.context("a session ended"),
     }

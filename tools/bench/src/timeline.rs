@@ -1,4 +1,5 @@
-//! Times of acknowledgements, for measurements of a time window afterwards.
+//! Records when each command of a load was acknowledged. The benchmarks `deploy` and `upgrade` then look at windows of
+//! time, to find pauses.
 
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ pub(crate) struct Window {
 }
 
 impl Timeline {
-    /// Waits for the end of all sessions.
+    /// Waits for the end of all sessions, and merges their records.
     pub(crate) async fn of(mut load: Load<Acknowledgements>) -> Result<Self> {
         let mut all = Vec::new();
         while let Some(ended) = load.join_next().await {

@@ -1,8 +1,8 @@
 //! `upgrade`: measures how much clients notice when a large table gets a new field and a new index.
 //!
-//! It fills one table in a cluster of three nodes. Then it deploys the versions in `upgrade/modules.rs` one after the other,
-//! while writers replace random rows. After a deployment, the module upgrades rows or fills the index in the background.
-//! For comparison, a blocking migration of all rows comes last. README.md explains the figures.
+//! It fills one table in a cluster of three nodes. Then it deploys the versions in `upgrade/modules.rs` one after the
+//! other, while writers replace random rows. After a deployment, the module upgrades rows or fills the index in the
+//! background. For comparison, a blocking migration of all rows comes last. README.md explains the figures.
 
 mod modules;
 
@@ -75,6 +75,8 @@ struct Table<'a> {
 }
 
 impl Table<'_> {
+    /// Fills the table, and prints a line for each deployment under load. Then prints the memory and the disk space of
+    /// the nodes, and the time of the blocking migration.
     async fn measure(mut self) -> Result<()> {
         self.fill().await?;
         println!(
@@ -130,6 +132,8 @@ impl Table<'_> {
         let timeline = Timeline::of(writers).await?;
         let between = |start: Instant, end: Instant| timeline.window(start, end - start);
         let before = between(began, checking);
+        let during_check = between(checking, activated);
+        let during_check_and_background = between(checking, ended);
         let background_rate = between(activated, ended).per_second;
         let had_background_work = ended - activated >= POLL;
         let background =
@@ -139,9 +143,9 @@ impl Table<'_> {
             format!("{version:?}"),
             (activated - checking).as_secs_f64(),
             before.longest_gap.as_millis(),
-            between(checking, ended).longest_gap.as_millis(),
+            during_check_and_background.longest_gap.as_millis(),
             before.per_second,
-            between(checking, activated).per_second,
+            during_check.per_second,
         );
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A TCP connection with buffers, for protocols that are simple enough to be written by hand.
+//! A TCP connection with buffers, for the benchmark's own minimal clients of HTTP and of the session protocol.
 
 use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;

@@ -17,7 +17,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Runs the checks that take seconds. The first one names all missing tools.
+/// Runs the checks that take seconds. `check-tools` comes first, and names all tools that are not installed.
 pub(crate) fn without_compiling() -> Result<()> {
     process::run(&mut Command::new(workspace::root().join("tools/check-tools")))?;
     process::run(workspace::cargo().args(["fmt", "--all", "--check"]))?;

@@ -1,4 +1,4 @@
-//! Builds the test executables of the workspace.
+//! Builds the test executables of the workspace, which `cargo xtask test` and `cargo xtask soak` then run themselves.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

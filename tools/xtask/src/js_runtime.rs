@@ -1,7 +1,7 @@
 //! `cargo xtask js-runtime`: builds `guest-js/runtime/runtime.wasm`, the runtime of modules in TypeScript.
 //!
-//! QuickJS and the C library come from a crate, and the C compiler from a Python package. With these
-//! versions, each build has the same bytes.
+//! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
+//! pinned, so each build has the same bytes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,6 +104,7 @@ fn install_zig() -> Result<PathBuf> {
     Ok(zig)
 }
 
+/// Returns the content of [`SOURCES`]: a digest of the tools, the options, the C files and the built runtime.
 fn sources_digest() -> Result<String> {
     let sources = fs::read_dir(directory().join("src"))?.map(|entry| Ok(entry?.path()));
     let mut files = sources.collect::<Result<Vec<_>>>()?;

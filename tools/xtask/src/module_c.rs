@@ -1,8 +1,8 @@
 //! `cargo xtask module-c`: builds the counter that is written in C.
 //!
-//! Replaces `modules/prebuilt/counter-c.wasm`. With `--check`, changes nothing: it runs the script
-//! of the Rust counter with the old and the new module, and fails if they behave differently. Skips
-//! the build if there is no clang for WebAssembly.
+//! By default, it replaces `modules/prebuilt/counter-c.wasm`. With `--check`, it only compares the new build with that
+//! file: both must give the same answers to the calls in the Rust counter's `behaviour.jsonl`. It does nothing if there
+//! is no clang for WebAssembly.
 
 use std::fs;
 use std::path::{Path, PathBuf};

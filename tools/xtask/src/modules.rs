@@ -1,8 +1,9 @@
 //! `cargo xtask modules`: builds the modules that ship.
 //!
-//! Replaces the files in `modules/prebuilt`. With `--check`, keeps them: it fails if a new build
-//! has other imports, exports, limits or manifest than the prebuilt module, or behaves differently
-//! when its script runs. The bytes may differ, because they depend on the compiler.
+//! By default, it replaces the files in `modules/prebuilt`. With `--check`, it only compares each new build with the
+//! prebuilt module. Their bytes may differ, because they depend on the compiler. But both must have the same imports,
+//! exports, limits and manifest. They must also give the same answers to the module's *script*, the list of calls in
+//! `behaviour.jsonl`.
 //!
 //! Both forms record a digest of the sources, which `cargo xtask test` checks.
 
@@ -31,7 +32,8 @@ pub(crate) struct ModulesArgs {
 
 /// Finds or installs a compiler for modules.
 pub(crate) fn set_up_compiler() -> Result<GuestToolchain> {
-    GuestToolchain::find_or_install(&workspace::root(), false)
+    let is_offline = false;
+    GuestToolchain::find_or_install(&workspace::root(), is_offline)
         .map_err(|error| anyhow!("{error}\n  hint: {}", error.hint()))
 }
 
@@ -102,6 +104,8 @@ fn build(toolchain: &GuestToolchain, module: &str) -> Result<PathBuf> {
     let built = workspace::target_dir().join("guest").join(format!("{module}.wasm"));
     fs::copy(compile(toolchain, module, &[])?, &built)
         .with_context(|| format!("write {}", built.display()))?;
+    // A module can describe its types only if it is built with the feature `schema`. So build it a second time with
+    // that feature. The CLI reads the schema from this build, and puts it into the first one.
     let described = compile(toolchain, module, &["--features", "quorate-guest/schema"])?;
     let mut schema = Command::new(workspace::quorate());
     schema.args(["module", "schema"]).arg(&built).arg("--from").arg(described);
@@ -112,10 +116,11 @@ fn build(toolchain: &GuestToolchain, module: &str) -> Result<PathBuf> {
 /// Compiles a module and returns its file. The next compilation of the module replaces it.
 fn compile(toolchain: &GuestToolchain, module: &str, features: &[&str]) -> Result<PathBuf> {
     let root = workspace::root();
-    // The modules may have another compiler than the workspace, so they need their own directory.
+    // The modules may use a different compiler from the workspace, so they need their own directory.
     let target_dir = workspace::target_dir().join("guest");
     let package = format!("quorate-module-{module}");
-    // The crates are also rlibs, for tests. Cargo would build both without link-time optimisation.
+    // Each crate is both a cdylib and, for tests, an rlib. If cargo builds both, it skips link-time optimisation. So
+    // ask only for the cdylib.
     process::run(
         toolchain
             .cargo("rustc", &root, &target_dir, &[(&root, "workspace")])
@@ -137,20 +142,22 @@ pub(crate) fn replace(module: &str, built: &Path) -> Result<()> {
     let others = old_sums.lines().filter(|line| !line.ends_with(&file));
     let mut lines: Vec<String> = others.map(str::to_owned).collect();
     lines.push(sum_line(module, &code));
+    // Sort by the name of the file, which follows the digest.
     lines.sort_by(|a, b| a.split_once("  ").map(|a| a.1).cmp(&b.split_once("  ").map(|b| b.1)));
     write(&sums(), (lines.join("\n") + "\n").as_bytes())
 }
 
-/// Compares a prebuilt module with a new build, by running the script of module `script` with both.
+/// Compares a prebuilt module with a new build, by running the script of the module `script_owner` with both.
 /// Also checks the digest of the prebuilt module.
-pub(crate) fn compare(module: &str, script: &str, built: &Path) -> Result<()> {
+pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<()> {
     let prebuilt = prebuilt(module);
     let line = sum_line(module, &read(&prebuilt)?);
     if !fs::read_to_string(sums())?.lines().any(|other| other == line) {
         bail!("SHA256SUMS has another digest for {module}");
     }
-    let command = if module == script { "modules" } else { "module-c" };
-    let script = sources_dir(script).join("behaviour.jsonl");
+    // Only the counter in C borrows the script of another module.
+    let command = if module == script_owner { "modules" } else { "module-c" };
+    let script = sources_dir(script_owner).join("behaviour.jsonl");
     build_tools()?;
     let program = workspace::target_dir().join("debug/examples/compare_modules");
     let compared = process::read(Command::new(program).args([script.as_path(), &prebuilt, built]))

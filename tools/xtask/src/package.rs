@@ -52,7 +52,7 @@ impl PackageKind {
 
 pub(crate) fn run(arguments: &PackageArgs) -> Result<()> {
     let kinds = arguments.only.as_ref().map_or_else(PackageKind::value_variants, slice::from_ref);
-    // Before the build, which takes many minutes.
+    // Check the tools before the build, which takes many minutes.
     kinds.iter().copied().try_for_each(check_tools)?;
     let program = match &arguments.binary {
         Some(binary) => path::absolute(binary)?,
@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: &PackageArgs) -> Result<()> {
         eprint!("{name:<8} {package}");
         packages.push(package);
     }
-    // Scripts read a single path: without `--only`, that of the Debian package.
+    // Standard output has a single path, for scripts. Without `--only`, it is that of the Debian package.
     print!("{}", packages[0]);
     Ok(())
 }
@@ -92,7 +92,7 @@ fn check_tools(kind: PackageKind) -> Result<()> {
     Ok(())
 }
 
-/// The packages get their version, manual and notices from this clone, so the program must fit it.
+/// The packages get their version, manual and notices from this checkout, so the program must have its version.
 fn check_version(program: &Path) -> Result<()> {
     let found = process::read(Command::new(program).arg("--version"))?;
     let expected = format!("quorate {VERSION}");

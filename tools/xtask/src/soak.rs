@@ -1,8 +1,11 @@
 //! `cargo xtask soak`: runs the tests that take too long for `cargo xtask test`.
 //!
 //! These tests have the attribute `#[ignore = "soak"]`. Several threads take them from one queue, and run each
-//! in a process of its own. With `--all` or `--ci`, each test runs once. Otherwise the tests repeat until the time is up.
-//! A test's `QUORATE_SEED` is the seed of the whole run at first, and a random one for each repetition.
+//! in a process of its own. With `--all` or `--ci`, each test runs once. Otherwise the tests repeat until the time is
+//! up. Each test gets a seed in `QUORATE_SEED`: first that of the whole run, and then a random one for each repetition.
+//!
+//! `soak/lists.rs` says which tests CI runs, which take longest, which run alone, and which form *groups*. Only one
+//! test of a group runs at a time.
 
 mod lists;
 
@@ -23,11 +26,12 @@ use crate::modules;
 const CI_SEED: u32 = 2000;
 /// Number of seeds that the simulation runs with `--ci`.
 const CI_SIMULATIONS: u32 = 20;
-/// Nodes compile modules with this priority. Tests with a higher one would starve the compilers for which they wait.
+/// Tests run with the same niceness as a node's compiler process. With a higher priority, they would starve the
+/// compilers for which they wait.
 const NICENESS: u8 = 10;
 /// The simulation runs with the lowest priority: see [`lists::SIMULATION`].
 const SIMULATION_NICENESS: u8 = 19;
-/// `cargo xtask test` builds neither the examples nor the benchmarks.
+/// The targets whose tests are built. Unlike in `cargo xtask test`, they include the examples and the benchmarks.
 const TARGETS: [&str; 4] = ["--tests", "--examples", "--bin", "quorate-bench"];
 
 #[derive(Debug, clap::Args)]
@@ -58,7 +62,7 @@ impl SoakArgs {
     fn selects(&self, name: &str) -> bool {
         let is_in_name = |text: &String| name.contains(text.as_str());
         let is_wanted = self.filters.is_empty() || self.filters.iter().any(is_in_name);
-        let is_in_set = !self.ci || lists::position(lists::CI, name).is_some();
+        let is_in_set = !self.ci || is_listed(lists::CI, name);
         is_wanted && is_in_set && !self.skip.iter().any(is_in_name)
     }
 }
@@ -73,7 +77,7 @@ struct SoakTest {
 /// The tests that have not started yet.
 struct TestQueue {
     waiting: VecDeque<SoakTest>,
-    /// The groups of the running tests, as positions in [`lists::GROUPS`]. Only one test of a group runs at a time.
+    /// The groups of the running tests, as positions in [`lists::GROUPS`].
     busy_groups: BTreeSet<usize>,
     /// Until this time, each test that starts is queued again with a new seed.
     repeat_until: Option<Instant>,
@@ -112,7 +116,7 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
         // Start the longest tests first.
         tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
         // Tests that run alone go last. Any earlier, all others would have to wait until the longest test has ended.
-        tests.sort_by_key(|test| lists::position(lists::ALONE, &test.name).is_some());
+        tests.sort_by_key(|test| is_listed(lists::ALONE, &test.name));
     } else {
         random.shuffle(&mut tests);
         repeat_until = Some(Instant::now() + Duration::from_secs(60 * arguments.minutes));
@@ -122,6 +126,10 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     let summary = run_tests(queue, arguments);
     summary.print();
     Ok(if summary.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn is_listed(list: &[&str], test: &str) -> bool {
+    lists::position(list, test).is_some()
 }
 
 /// Builds all tests, and lists the ignored ones.
@@ -149,29 +157,30 @@ fn check_lists(tests: &[SoakTest]) -> Result<()> {
     Ok(())
 }
 
+/// Runs the tests on several threads, until the queue has none left for them.
 fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
-    // Most tests spend their time waiting for nodes.
+    // Two tests for each core, because most tests spend their time waiting for nodes.
     let default_jobs = 2 * available_parallelism().map_or(1, usize::from);
     let queue = Mutex::new(queue);
     let summary = Mutex::new(SoakSummary::default());
     // A test that must run alone takes the write lock, and all others take a read lock.
     let machine = RwLock::new(());
     let work = || {
-        let mut next = queue.lock().expect("no thread panics").next(None);
+        let mut next = queue.lock().expect("no thread panics").take_next(None);
         while let Some(test) = next {
             let run = || {
                 let began = Instant::now();
                 let outcome = test.run(arguments.ci);
                 summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
             };
-            if lists::position(lists::ALONE, &test.name).is_some() {
+            if is_listed(lists::ALONE, &test.name) {
                 let _alone = machine.write().expect("no thread panics");
                 run();
             } else {
                 let _shared = machine.read().expect("no thread panics");
                 run();
             }
-            next = queue.lock().expect("no thread panics").next(Some(&test));
+            next = queue.lock().expect("no thread panics").take_next(Some(&test));
         }
     };
     thread::scope(|scope| {
@@ -183,10 +192,12 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
 }
 
 impl TestQueue {
-    /// Frees the group of the test that has `ended`, and returns the first waiting test whose group is free.
+    /// Frees the group of the test that has `ended`, and takes the first waiting test whose group is free. While tests
+    /// repeat, it also queues that test again.
     ///
-    /// `None` ends the calling thread. If only tests of busy groups are left, the threads that run these groups will take them.
-    fn next(&mut self, ended: Option<&SoakTest>) -> Option<SoakTest> {
+    /// Returns `None` if the time is up or no test can start, and the calling thread then ends. Tests of busy groups
+    /// are not lost by that: the threads that run these groups take them later.
+    fn take_next(&mut self, ended: Option<&SoakTest>) -> Option<SoakTest> {
         if let Some(group) = ended.and_then(|test| lists::group(&test.name)) {
             self.busy_groups.remove(&group);
         }
@@ -209,6 +220,7 @@ impl TestQueue {
 }
 
 impl SoakTest {
+    /// Runs the test in its own process. A test says that it was skipped with a line `SKIPPED: reason` on stderr.
     fn run(&self, is_ci: bool) -> TestOutcome {
         let niceness =
             if self.name.starts_with(lists::SIMULATION) { SIMULATION_NICENESS } else { NICENESS };
@@ -216,6 +228,7 @@ impl SoakTest {
         command.args(["--ignored", "--exact", &self.name]);
         command.env("QUORATE_SEED", self.seed.to_string());
         if is_ci {
+            // Fix the amount of work, whatever the caller's environment says.
             command.env("QUORATE_SEEDS", CI_SIMULATIONS.to_string()).env_remove("QUORATE_CASES");
         }
         let output = match command.output() {

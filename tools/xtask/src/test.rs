@@ -78,7 +78,8 @@ fn run_suite(name: &str, mut command: Command) -> Result<()> {
     stdout.write_all(&output)?;
     ensure!(status.success(), "{name} failed ({status}): see {}", path.display());
 
-    // Only long tests may be skipped. The output of another test can come first in the line.
+    // A test that cannot run prints `SKIPPED: ` and the reason. Only long tests may do that, so here it is a failure.
+    // Tests run in parallel, so the word may follow the output of another test in the same line.
     let output = String::from_utf8_lossy(&output);
     let skip_lines = output.lines().filter_map(|line| line.split_once("SKIPPED: "));
     let skips: Vec<_> = skip_lines.map(|(_, reason)| reason).collect();

@@ -1,6 +1,7 @@
 //! The client's side of a handshake without encryption.
 //!
-//! See 37/ZMTP, "The NULL Security Mechanism".
+//! Each side sends a greeting and then the command READY. See the ZeroMQ specification 37/ZMTP, "The NULL Security
+//! Mechanism".
 
 use bytes::BytesMut;
 
@@ -15,7 +16,7 @@ use super::{
 
 /// Longest command of a server during the handshake. READY may have a long Identity.
 pub(super) const COMMAND_BYTES_MAX: usize = 1 << 10;
-/// Properties of a DEALER.
+/// The properties in the READY of a DEALER socket: the name and the value, each after its length.
 pub(super) const DEALER: &[u8] = b"\x0bSocket-Type\0\0\0\x06DEALER";
 
 /// Handshake of a DEALER that connects to a server without encryption.
@@ -35,6 +36,7 @@ pub(super) const DEALER: &[u8] = b"\x0bSocket-Type\0\0\0\x06DEALER";
 pub struct PlainClientHandshake {
     payload_bytes_max: usize,
     frames: FrameDecoder,
+    /// True once the server's greeting was read.
     has_greeting: bool,
 }
 
@@ -43,9 +45,11 @@ impl PlainClientHandshake {
     /// server may have at most `payload_bytes_max` bytes.
     pub fn start(payload_bytes_max: usize, output: &mut BytesMut) -> Self {
         encode_greeting_start(output);
-        encode_greeting_end(Mechanism::Null, false, output);
+        let is_server = false;
+        encode_greeting_end(Mechanism::Null, is_server, output);
         // READY depends on nothing that the server sends, so it need not wait for the server's greeting.
         encode_command(b"READY", DEALER, output);
+        // The handshake has only commands, so the limit for messages is 0.
         let frames = FrameDecoder::new(0, COMMAND_BYTES_MAX);
         Self { payload_bytes_max, frames, has_greeting: false }
     }

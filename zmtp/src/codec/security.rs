@@ -1,4 +1,4 @@
-//! The keys of a server, and of the clients that it accepts.
+//! The CURVE keys of a ZeroMQ server, and of the clients that it accepts.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ impl ServerSecurity {
         match (self.accepts_plain, self.keys.is_empty()) {
             (true, true) => &[Mechanism::Null],
             (true, false) => &[Mechanism::Null, Mechanism::Curve],
-            // Without a key, every HELLO is refused.
+            // A server without a key still offers CURVE, and then refuses each handshake.
             (false, _) => &[Mechanism::Curve],
         }
     }

@@ -1,4 +1,4 @@
-//! Accepts connections.
+//! The task of a server that accepts TCP connections. It checks the limits on their number, and starts a task for each.
 
 use std::{
     io,
@@ -37,7 +37,7 @@ pub(super) struct Acceptor {
     spawner: Spawner,
     /// Pause after the next failure.
     backoff: Duration,
-    /// Separate from the limit for lines about peers, so that these cannot hide a failure here.
+    /// Limits the warnings about failed accepts. Warnings about peers have their own limit, so they cannot hide these.
     log_limit: RateLimit,
 }
 
@@ -53,14 +53,16 @@ impl Acceptor {
         Self { socket, state, events, spawner, backoff, log_limit }
     }
 
-    /// Accepts connections until the server shuts down. Holds `_slot` until then.
+    /// Accepts connections until the server shuts down. Holds the permit `_slot` until then, because the shutdown
+    /// waits for all permits.
     pub(super) async fn run(mut self, _slot: OwnedSemaphorePermit) {
         let state = Arc::clone(&self.state);
         tokio::select! {
             () = state.shutdown_begins() => {}
             () = self.accept_all() => {}
         }
-        // Idle connections would not notice that the application has dropped the event receiver.
+        // If the application has dropped the event receiver, no shutdown has begun yet. Begin it here, because idle
+        // connections send no events, and so would never notice.
         state.is_shutting_down.send_replace(true);
     }
 
@@ -87,6 +89,7 @@ impl Acceptor {
                 }
                 Err(error) => {
                     ServerCounters::add(&self.state.counters.accept_failures, 1);
+                    // `dropped` is the number of warnings that the limit has suppressed.
                     if let Some(dropped) = self.log_limit.admit(Instant::now()) {
                         warn!(%error, pause = ?self.backoff, dropped, "cannot accept connections");
                     }
@@ -97,6 +100,8 @@ impl Acceptor {
         }
     }
 
+    /// Starts the task of a new connection. Closes the connection instead if the server has too many, in total or from
+    /// this address.
     fn start_connection(&self, stream: TcpStream, remote: SocketAddr) {
         ServerCounters::add(&self.state.counters.accepted, 1);
         let Ok(slot) = Arc::clone(&self.state.slots).try_acquire_owned() else {
@@ -130,7 +135,7 @@ impl Acceptor {
     }
 }
 
-/// Returns true if the peer caused the failure. All other failures are treated as a temporary lack
+/// Returns true if the peer caused the failure. All other failures are treated as a temporary shortage
 /// of file descriptors or memory: without a pause, the server would fail again at once.
 fn is_caused_by_peer(error: &io::Error) -> bool {
     matches!(

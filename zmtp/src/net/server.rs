@@ -1,4 +1,4 @@
-//! The handle of a running server.
+//! [`ZmtpServer`]: starts a server, and lets the application send messages and close connections.
 
 use std::{
     io,
@@ -81,6 +81,7 @@ impl ZmtpServer {
             outboxes: Outboxes::new(),
             local_address,
             is_shutting_down: watch::Sender::new(false),
+            // One more permit is for the task that accepts connections.
             slots: Arc::new(Semaphore::new(config.connections + 1)),
             addresses: Arc::default(),
             inbound_budget: Arc::new(Semaphore::new(config.inbound_bytes_total)),
@@ -97,8 +98,8 @@ impl ZmtpServer {
     }
 
     /// Queues a message for a peer, and returns without waiting. A peer receives its messages in
-    /// the order of these calls. A DEALER gets each message in the form in which it sent its last
-    /// one.
+    /// the order of these calls. A DEALER gets each message in the form of the last one that it
+    /// sent: with or without an empty delimiter frame.
     ///
     /// # Errors
     /// The message is not queued, and the peer receives no part of it.
@@ -107,14 +108,14 @@ impl ZmtpServer {
         sent.unwrap_or(Err(SendError::NotConnected { id }))
     }
 
-    /// Lets the queue of a peer hold `factor` times as much as that of others, because it stands for so
-    /// many. Does nothing if the connection does not exist.
+    /// Lets the queue of a peer hold `factor` times as much as usual, for a connection that carries the traffic of that
+    /// many clients. Does nothing if the connection does not exist.
     pub fn multiply_queue(&self, id: RoutingId, factor: usize) {
         let order = std::sync::atomic::Ordering::Relaxed;
         self.state.outboxes.with(id, |outbox| outbox.factor.store(factor, order));
     }
 
-    /// Returns the number of bytes that are queued for a peer, plus 64 for each message. Bytes that
+    /// Returns the number of bytes that are queued for a peer, plus 64 of overhead for each message. Bytes that
     /// the kernel has taken do not count. Returns `None` if the connection does not exist.
     pub fn queued_bytes(&self, id: RoutingId) -> Option<usize> {
         self.state.outboxes.with(id, |outbox| outbox.queued_bytes())
@@ -162,6 +163,7 @@ impl ZmtpServer {
     /// The shutdown continues if the returned future is dropped.
     pub async fn shutdown(&self) {
         self.state.is_shutting_down.send_replace(true);
+        // Each task holds a permit, so all permits are free once all tasks have ended.
         let slots = u32::try_from(self.state.config.connections + 1)
             .expect("a valid configuration has at most 2^20 connections");
         // Fails only if the semaphore is closed, and nothing closes it.

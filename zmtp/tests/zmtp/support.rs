@@ -1,4 +1,7 @@
-//! A server for tests, and peers that send raw bytes.
+//! Shared code of the ZMTP tests: a real server on loopback, and peers that send raw bytes.
+//!
+//! A handshake is a greeting of 64 bytes from each side, and then a READY command with the socket type. A frame is a
+//! byte of flags (0 for a message, 2 if its length has 8 bytes, 4 for a command), the length, and the body.
 
 use std::{future::Future, ops::Deref, panic::Location, sync::Arc, time::Duration};
 
@@ -30,6 +33,7 @@ pub(crate) const SERVER_READY: &[u8] = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\
 pub(crate) const DEALER_READY: &[u8] = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\x06DEALER";
 pub(crate) const ROUTER_READY: &[u8] = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\x06ROUTER";
 
+/// Awaits a future, and panics after the deadline. `what` is for the message.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     timeout(DEADLINE, future).await.unwrap_or_else(|_| panic!("waited too long for {what}"))
 }
@@ -54,6 +58,7 @@ pub(crate) fn message(payload: &[u8]) -> Vec<u8> {
 pub(crate) struct TestServer {
     handle: ZmtpServer,
     pub(crate) events: mpsc::Receiver<ConnectionEvent>,
+    /// Changes the keys of the running server.
     pub(crate) security: watch::Sender<Arc<ServerSecurity>>,
 }
 
@@ -148,6 +153,7 @@ impl Peer {
         let _ = within("the server to read or close", self.stream.write_all(bytes)).await;
     }
 
+    /// Reads the next bytes, and panics unless they are the expected ones.
     #[track_caller]
     pub(crate) fn expect<'a>(&'a mut self, expected: &'a [u8]) -> impl Future<Output = ()> + 'a {
         let caller = Location::caller();
@@ -165,6 +171,7 @@ impl Peer {
         }
     }
 
+    /// Exchanges the greetings, sends `ready`, and expects `answer`.
     pub(crate) async fn shake_hands(&mut self, ready: &[u8], answer: &[u8]) {
         self.send(CLIENT_GREETING).await;
         self.expect(SERVER_GREETING).await;

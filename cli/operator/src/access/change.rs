@@ -18,8 +18,8 @@ const CONFIRM_TIME_MIN: Duration = Duration::from_secs(2);
 const REPEAT_HINT: &str = "run the same command again; it does only what is missing";
 
 impl Cluster {
-    /// Makes the change that `plan` finds necessary for the current list, and waits until all nodes follow it. They
-    /// are asked even if nothing is left to change.
+    /// Makes the change that `plan` finds necessary for the current list, and waits until all nodes use the new
+    /// list. They are asked even if nothing is left to change.
     ///
     /// `description` is a clause for errors, such as "the cluster has revoked billing".
     pub async fn change_access(
@@ -44,7 +44,8 @@ impl Cluster {
         loop {
             let list = match leader.request(UnconfirmedPolicy::Retry, read_list).await {
                 Ok(list) => list,
-                // The change that came first may have been this one, whose answer was lost.
+                // The request of the last round was superseded. But it may have been sent twice after a lost answer,
+                // and then its own first attempt has made the change.
                 Err(error) if has_sent => return Err(outcome_unknown(error.message())),
                 Err(error) => return Err(error),
             };
@@ -73,7 +74,8 @@ enum ChangeOutcome {
 }
 
 async fn read_list(leader: AdminClient) -> Result<AccessInfo, RequestError> {
-    let mut answer = leader.access(false).await;
+    let stale = false;
+    let mut answer = leader.access(stale).await;
     if let Err(RequestError::Refused(_, error)) = &mut answer
         && is_too_old(error)
     {

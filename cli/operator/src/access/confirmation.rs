@@ -1,5 +1,7 @@
 //! Waits until every node follows a version of the list of clients. A majority is not enough: a single node with an
 //! old list still admits a revoked key.
+//!
+//! A node *follows* a version once it admits clients by that version. Its status then shows the version.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Copies the lines of a file `clients` into the replicated list. An import never undoes a change of the list.
+//! Copies the lines of a file `clients` into the replicated list of clients, for `quorate access import`. Each line has
+//! a name, a public key and rights. An import never undoes a change of the list.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use serde::Serialize;
 use super::confirmation::Confirmed;
 use crate::{Cluster, Result};
 
-/// The JSON of `quorate access import`. Each line of the file has its name in one of the two lists.
+/// The JSON of `quorate access import`. Each line of the file has its name in `imported` or `skipped`.
 #[derive(Debug, Serialize)]
 pub struct ImportedClients {
     /// Lines that the list has, from this import or from before.
@@ -22,6 +23,7 @@ pub struct ImportedClients {
 impl Cluster {
     /// Adds the `lines` whose name and key are both new to the list.
     pub async fn import_clients(&self, lines: &[KeyInfo]) -> Result<ImportedClients> {
+        // `change_access` plans again if the list has changed meanwhile. Only the last plan was carried out.
         let mut last_plan = ImportPlan::default();
         let plan = async |list: &AccessInfo| {
             last_plan = ImportPlan::new(lines, list);

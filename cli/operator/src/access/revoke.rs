@@ -1,4 +1,5 @@
-//! Finds the keys of a name, and revokes them. A revocation also overrides the file `clients` of every node.
+//! Finds the public keys of a client or operator, and revokes them in the replicated list of clients. A revocation also
+//! overrides the file `clients`, which is each node's second source of keys.
 
 use std::time::Duration;
 
@@ -47,8 +48,8 @@ impl Cluster {
     }
 
     async fn revoke_old_key(&self, name: &str) -> Result<Revoked> {
-        // The key is chosen only once. If another operator rotates again meanwhile, the key that was new at first
-        // must not be revoked as the old one.
+        // `plan` runs again if the list changes meanwhile, but only its first run chooses the key. Suppose that the
+        // name has the keys A and B, and another operator revokes A and adds C. Choosing again would revoke B.
         let mut chosen: Option<Vec<NamedKey>> = None;
         let mut only_key = None;
         let plan = async |list: &AccessInfo| {
@@ -79,8 +80,11 @@ impl Cluster {
 
         // The leader does not know the name, but another node may still have an older file with it.
         let deadline = Instant::now() + SEARCH_TIME;
-        let requests =
-            list.nodes.iter().map(async |node| self.node(&node.admin, deadline).access(true).await);
+        let stale = true;
+        let requests = list
+            .nodes
+            .iter()
+            .map(async |node| self.node(&node.admin, deadline).access(stale).await);
         let mut silent_nodes = String::new();
         for (node, answer) in list.nodes.iter().zip(join_all(requests).await) {
             match answer {

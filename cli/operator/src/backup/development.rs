@@ -46,9 +46,10 @@ impl Cluster {
     }
 }
 
-/// Returns true if the newest timeline of the archive reaches the log entry `index`.
+/// Returns true if the newest timeline (one history of the log) in the archive reaches the log entry `index`.
 async fn has_entry(directory: &Directory, index: u64) -> Result<bool> {
-    let reader = Reader::open(directory, Keys::default(), "").await?;
+    let any_timeline = "";
+    let reader = Reader::open(directory, Keys::default(), any_timeline).await?;
     let newest_span = reader.current().and_then(|archive| archive.newest());
     Ok(newest_span.is_ok_and(|span| span.last >= index))
 }

@@ -1,7 +1,8 @@
 //! The source from which a backup copies: gets the log and snapshots from whichever node has them.
 //!
 //! [`Nodes`] keeps a list of the nodes to ask. Followers come first, to spare the leader. A node that fails to send its
-//! log is dropped from the list. A survey of the cluster rebuilds the list when it is empty, and every 30 s.
+//! log is dropped from the list. A *survey*, which asks all nodes for their status, rebuilds the list when it is empty,
+//! and every 30 s.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -30,7 +31,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct Nodes {
-    /// Learns the endpoints of new members, because the first ones may all be replaced.
+    /// Each survey adds the endpoints of the members, because the nodes that the user has named may all be replaced.
     cluster: RefCell<Cluster>,
     /// The admin addresses of the nodes to ask, best first.
     admins: RefCell<Vec<String>>,
@@ -51,18 +52,18 @@ impl Nodes {
         self.cluster.borrow().clone()
     }
 
-    /// Returns the nodes to ask, best first. Runs a survey if one is due.
-    async fn admins(&self) -> Result<Vec<String>> {
+    /// Returns the admin addresses of the nodes to ask, best first. If a survey is due, [`Source::connect`] runs it.
+    async fn nodes_to_ask(&self) -> Result<Vec<String>> {
         if self.admins.borrow().is_empty() {
             self.connect().await?;
         } else if self.surveyed_at.get().elapsed() >= SURVEY_INTERVAL {
-            // After an error, the known nodes may still serve.
+            // Even if the survey fails, the nodes on the list may still serve.
             let _ = self.connect().await;
         }
         Ok(self.admins.borrow().clone())
     }
 
-    /// Rebuilds the list of nodes to ask, and adds their endpoints to the cluster. The survey is sorted, best first.
+    /// Rebuilds the list of nodes to ask, and adds their endpoints to the cluster. `survey` must be sorted, best first.
     fn remember(&self, survey: &Survey) {
         let answering = survey.nodes.iter().filter(|node| node.status.is_ok());
         self.admins.replace(answering.map(|node| node.member.admin.clone()).collect());
@@ -101,6 +102,7 @@ impl Nodes {
 
 #[async_trait(?Send)]
 impl Source for Nodes {
+    /// Runs a survey, and rebuilds the list of nodes to ask.
     async fn connect(&self) -> Result<Contact> {
         let survey = self.cluster().survey(Instant::now() + SURVEY_TIME).await;
         self.surveyed_at.set(Instant::now());
@@ -108,31 +110,32 @@ impl Source for Nodes {
         if let Some(text) = survey.different_clusters() {
             return Err(Error::Cluster(text));
         }
+        // The best node comes first. A silent node has no preference, and comes last.
         survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(Preference::of)));
         self.remember(&survey);
         contact_of(&survey)
     }
 
-    /// A node without new entries may be cut off. So the nodes are asked until one has entries, or until the leader
-    /// says that its log ends.
+    /// Asks one node after the other, until one sends entries, or the leader confirms that there are none (`End`).
+    /// Any other answer holds only for its node, which may be cut off or may have purged its log early.
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {
-        let mut is_purged = false;
-        let mut is_not_applied = false;
+        let mut is_purged_somewhere = false;
+        let mut is_unapplied_somewhere = false;
         let mut failures = String::new();
-        for admin in self.admins().await? {
+        for admin in self.nodes_to_ask().await? {
             match self.log_of(&admin, cluster, from).await {
                 Ok(part @ (LogPart::Entries(_) | LogPart::End)) => return Ok(part),
-                Ok(LogPart::Purged) => is_purged = true,
-                Ok(LogPart::NotApplied) => is_not_applied = true,
+                Ok(LogPart::Purged) => is_purged_somewhere = true,
+                Ok(LogPart::NotApplied) => is_unapplied_somewhere = true,
                 Err(why) => {
                     failures += &failure_line(&admin, &why);
                     self.admins.borrow_mut().retain(|other| *other != admin);
                 }
             }
         }
-        if is_purged {
+        if is_purged_somewhere {
             Ok(LogPart::Purged)
-        } else if is_not_applied {
+        } else if is_unapplied_somewhere {
             Ok(LogPart::NotApplied)
         } else {
             Err(Error::Cluster(format!("no node sends its log{failures}")))
@@ -144,7 +147,7 @@ impl Source for Nodes {
         let stale = true;
         let request_timeout = self.cluster.borrow().timeout();
         let mut failures = String::new();
-        for admin in self.admins().await? {
+        for admin in self.nodes_to_ask().await? {
             match NodeSnapshot::begin(self.client(&admin), stale, request_timeout).await {
                 Ok(snapshot) => {
                     // Move the node to the end of the list. If this snapshot fails, for example on a full disk,
@@ -181,7 +184,7 @@ fn leads(status: &Status) -> bool {
     status.leader == Some(status.node_id)
 }
 
-/// Returns the id of the cluster, and the end of its log if it has a leader.
+/// Returns the id of the cluster. If its leader has answered, also returns the last index of the longest log.
 fn contact_of(survey: &Survey) -> Result<Contact> {
     let mut ids = survey.statuses().filter_map(|status| status.cluster_id.as_deref());
     let Some(cluster) = ids.find_map(ClusterId::parse) else {

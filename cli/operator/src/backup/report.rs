@@ -1,5 +1,7 @@
-//! Tells the nodes which times an archive can restore. They only keep the reports, so that `quorate cluster status` and
-//! the console can show them (`health/backup.rs`).
+//! Tells the nodes which times an archive can restore. The nodes only keep these reports, so that
+//! `quorate cluster status` and the console can show them (`health/backup.rs`).
+//!
+//! Reports come from the *copier* (`quorate backup run`), and from `quorate backup verify`.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use crate::Cluster;
 const REPORT_PAUSE: Duration = Duration::from_secs(20);
 /// Time limit for finding the nodes, and again for sending the report.
 const REQUEST_TIME: Duration = Duration::from_secs(3);
-/// An archive that may lack the commands of a longer time has a problem. The alert fires at the same age.
+/// An archive that is further behind the cluster than this has a problem. The alert fires at the same age.
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// A failure of the copier counts as a problem for this long.
 const FAILURE_TIME: Duration = Duration::from_secs(60);
@@ -37,6 +39,7 @@ pub struct Finding {
 /// A range of time in which every state can be restored, in microseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct Restorable {
+    /// The history of the log, among those in the archive, to which the range belongs.
     pub timeline: TimelineId,
     pub from_us: u64,
     pub to_us: u64,
@@ -101,6 +104,7 @@ impl Nodes {
 #[derive(Default, PartialEq, Eq)]
 struct UrgentFacts {
     can_restore: bool,
+    /// The number of ranges of entries that the archive has lost.
     gaps: usize,
 }
 
@@ -122,7 +126,7 @@ impl Finding {
     }
 }
 
-/// Returns a gap, or else a failure that still matters, or else that the archive is behind.
+/// Describes the worst problem. A gap is worst, then a failure that still matters, then an archive that is behind.
 fn worst_problem(status: &CopyStatus, driver: &Driver) -> Option<String> {
     if let Some(loss) = status.losses.first() {
         return Some(loss.to_string());

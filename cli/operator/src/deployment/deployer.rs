@@ -1,4 +1,7 @@
 //! The steps of a deployment or rollback at one cluster: upload, check, activate, and wait for the nodes.
+//!
+//! A module gets an *argument* from the user: in its `init` function if it starts with empty data, and otherwise in its
+//! migration. The *place* of a cluster is its position among the partitions of a service, such as `bank 2 of 4`.
 
 use std::future::pending;
 use std::time::Duration;
@@ -28,7 +31,7 @@ use crate::{
 const READY_POLL: Duration = Duration::from_secs(1);
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// If commands will wait longer than this, a user at a terminal is asked first.
-const UNASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_WITHOUT_CONFIRMATION_MAX: Duration = Duration::from_secs(1);
 
 /// A module that the cluster has in its log.
 pub(super) struct StoredModule {
@@ -36,7 +39,7 @@ pub(super) struct StoredModule {
     pub(super) version: String,
     pub(super) state_version: u32,
     pub(super) hash: String,
-    /// `None` if this command has not uploaded the module.
+    /// The number of chunks that the cluster did not have yet. `None` if this command has not uploaded the module.
     pub(super) chunks_sent: Option<u32>,
 }
 
@@ -47,7 +50,8 @@ impl StoredModule {
     }
 }
 
-/// Runs the steps at one cluster. They share one deadline, which is counted from the creation of this value.
+/// Runs the steps at one cluster. They share one deadline, which is counted from the creation of this value, and
+/// postponed while the leader makes progress.
 ///
 /// Several steps take `expected`: the hash of the module that was active at the start. The leader refuses if a
 /// different module has become active since then.
@@ -55,7 +59,7 @@ pub(super) struct Deployer<'a> {
     cluster: &'a Cluster,
     settings: &'a ActivationSettings,
     dialog: &'a dyn Dialog,
-    /// The argument of the settings, perhaps with the place of the cluster in front of it.
+    /// The user's argument. [`Self::pass_place_to_init`] may put the place in front of it.
     argument: Vec<u8>,
     leader: LeaderClient,
 }
@@ -70,8 +74,8 @@ impl<'a> Deployer<'a> {
         Self { cluster, settings, dialog, argument: settings.argument.clone(), leader }
     }
 
-    /// Puts the place in front of the argument, if the activation will run `init`. The code of a new partition
-    /// thus never runs without its place.
+    /// Puts the place in front of the argument, if the activation will run `init`. So a module in a new partition
+    /// knows its place from its first call on.
     pub(super) async fn pass_place_to_init(
         &mut self,
         deployment: &Deployment<'_>,
@@ -79,10 +83,11 @@ impl<'a> Deployer<'a> {
     ) -> Result<()> {
         let Some(Place { service, partition, count }) = place.cloned() else { return Ok(()) };
         let Some(schema) = deployment.schema() else { return Ok(()) };
-        let active = self.overview().await?.history.pop();
-        let has_same_name = active.is_some_and(|active| active.name == schema.name);
-        let runs_init =
-            matches!(deployment.mode, Mode::Install | Mode::Reinstall) || !has_same_name;
+        let last_activation = self.overview().await?.history.pop();
+        let is_upgrade = last_activation.is_some_and(|active| active.name == schema.name);
+        let is_installation = matches!(deployment.mode, Mode::Install | Mode::Reinstall);
+        // Only a new version of the active module goes on with existing data.
+        let runs_init = is_installation || !is_upgrade;
         if runs_init {
             let place = quorate_guest::Place { service, partition, count };
             self.argument = placed_argument(&place, &self.argument);
@@ -98,8 +103,8 @@ impl<'a> Deployer<'a> {
 
     /// Like [`Self::overview`], but fails if the deployment would abort a migration.
     ///
-    /// During a migration, activating the active module aborts the migration. That is how a rollback works, but a
-    /// script that deploys repeatedly must not do it.
+    /// During a migration from module A to B, A is still active, and activating it again aborts the migration. A
+    /// rollback does that on purpose. A script that deploys A once more must not do it by accident.
     pub(super) async fn overview_before(
         &mut self,
         deployment: &Deployment<'_>,
@@ -147,7 +152,7 @@ impl<'a> Deployer<'a> {
         dry_run::request(&mut self.leader, deployment, &self.argument).await
     }
 
-    /// Runs the steps after the upload.
+    /// Runs the steps after the upload: checks the module, activates it, and waits until the nodes have applied that.
     pub(super) async fn activate(
         &mut self,
         module: StoredModule,
@@ -235,16 +240,17 @@ impl<'a> Deployer<'a> {
         options: &ActivationOptions,
         ready_by: Instant,
     ) -> Result<CheckReport> {
-        // The leader remembers a skipped check, and then skips it at the activation too.
+        // The activation needs no such option, because the leader remembers that the check of the data was skipped.
         let checks_data = !self.settings.skip_data_check;
         let check = async |node: AdminClient, options: &ActivationOptions| {
             node.check_module(&module.hash, options, checks_data).await
         };
         let checked =
             self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
+        // `accept` lists the fields whose data may be lost. An old leader refuses an activation with this option.
+        let suits_old_leader = options.accept.is_empty();
         let report = match checked {
-            // An old leader would also refuse an activation with accepted field paths.
-            Err(error) if error.slug() == Slug::NodeTooOld && options.accept.is_empty() => {
+            Err(error) if error.slug() == Slug::NodeTooOld && suits_old_leader => {
                 self.check_without_leader(options.expected.as_deref(), &module.hash).await?
             }
             checked => checked?,
@@ -289,11 +295,12 @@ impl<'a> Deployer<'a> {
         }
     }
 
-    /// Says how long commands will wait for the activation. Asks first if that is long, and no limit was given.
+    /// Tells the user how long commands will wait for the activation, unless that is one short step. A long pause needs
+    /// a confirmation, if there is a user to ask who has not set a limit for it.
     fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
         let text = format!("commands will wait {}", describe_pause(pause));
-        let is_long = Duration::from_millis(pause.milliseconds) > UNASKED_PAUSE_MAX;
+        let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
         if is_long && self.settings.max_pause.is_none() && self.dialog.can_ask() {
             self.dialog.confirm(&text)?;
         } else if is_long || pause.steps > 1 {
@@ -304,7 +311,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// Repeats a request while the nodes are still compiling the module, until `ready_by`.
+    /// Sends a check or an activation, and repeats it while nodes are still compiling the module, until `ready_by`.
+    /// Each request waits at the leader for up to [`READY_POLL`].
     async fn request_when_ready<T>(
         &mut self,
         options: &ActivationOptions,
@@ -315,6 +323,7 @@ impl<'a> Deployer<'a> {
         let dialog = self.dialog;
         let progress = dialog.progress();
         progress.begin(0, "waiting for the nodes to compile it");
+        // Each time the leader's check or migration advances, the watch moves the deadline to `patience` from then.
         let watch = ProgressWatch {
             dialog,
             deadline: self.leader.deadline.clone(),
@@ -323,8 +332,10 @@ impl<'a> Deployer<'a> {
         let mut options = options.clone();
         let answer = loop {
             let time_left = ready_by.saturating_duration_since(Instant::now());
-            // With `force`, only the last request may settle for a majority of the nodes.
-            options.wait_on = time_left > READY_POLL;
+            let is_last_request = time_left <= READY_POLL;
+            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. `wait_on` makes it fail
+            // instead, so that the other nodes get all the time until `ready_by`.
+            options.wait_on = !is_last_request;
             options.wait_ms = time_left.min(READY_POLL).as_millis() as u64;
             let send_and_watch = async |node: AdminClient| {
                 watch.request(node, async |node| send(node, &options).await).await

@@ -31,8 +31,9 @@ impl ActivationSettings {
 }
 
 impl Deployment<'_> {
-    /// Uploads, checks and activates the module, and passes `place` to its `init` function. Unlike
-    /// [`Self::deploy`], this does not check or store the place, and deletes data without asking.
+    /// Uploads, checks and activates the module, and passes `place` (the cluster's position among the partitions) to
+    /// its `init` function. Unlike [`Self::deploy`], this does not check or store the place, and deletes data without
+    /// asking.
     pub async fn replace_active(
         &self,
         cluster: &Cluster,
@@ -56,6 +57,7 @@ pub async fn has_only_default_module(cluster: &Cluster) -> Result<bool> {
 /// Fails if the new module changes a partition key. It would then look for existing data in the wrong partition.
 pub async fn check_partition_keys(cluster: &Cluster, new: &Schema) -> Result<()> {
     let active = Box::pin(cluster.active_schema(cluster.deadline())).await?;
+    // A module with a different name cannot take over the data anyway.
     if active.name != new.name {
         return Ok(());
     }

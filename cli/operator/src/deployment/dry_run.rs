@@ -17,7 +17,8 @@ use crate::{AdminClient, CliError, Exit, Result, Slug, UnconfirmedPolicy};
 /// Additional time for the migration and the replay, for which the leader has fixed limits.
 const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(60);
 
-/// Lets the leader try the module. The check of the data may take the `wait` of the settings.
+/// Lets the leader try the module. `argument` is for its migration or `init` function. The check of the data may take
+/// as long as `settings.wait`.
 pub(super) async fn request(
     leader: &mut LeaderClient,
     deployment: &Deployment<'_>,

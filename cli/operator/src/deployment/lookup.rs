@@ -49,6 +49,7 @@ pub(super) mod tests {
     use super::*;
 
     /// The history is 0.1.0, 0.2.0, 0.3.0, and a rollback to 0.2.0. The upload of another module is incomplete.
+    /// Each hash repeats one byte, such as `abab…` for 0.2.0.
     pub(crate) fn rolled_back() -> ModuleOverview {
         let activation = |index, hash_byte: &str, version: &str| ModuleActivation {
             index,

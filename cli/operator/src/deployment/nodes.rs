@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, Cluster, Exit, Progress, Result, Slug, UnconfirmedPolicy};
 
-/// The first backoff between two polls. It is short because nodes are usually quick, and it doubles.
+/// The backoff between two polls starts short, because nodes are usually quick. It doubles after each poll.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Time for one node to report its status.
@@ -66,8 +66,8 @@ impl NodeWait<'_> {
         }
     }
 
-    /// Asks the members that `newest` lists. Replaces `newest` with any newer status, because members may leave
-    /// during the wait.
+    /// Asks the members that `newest` lists. `newest` is the status with the highest applied index so far. This
+    /// method keeps it up to date, so that the next poll leaves out a member that has been removed meanwhile.
     async fn poll(&self, newest: &mut Status) -> PollResult {
         let members = newest.members.clone();
         let deadline = Instant::now() + STATUS_TIMEOUT;

@@ -3,6 +3,8 @@
 //! No activation spans several clusters. To make a half-finished deployment unlikely, all partitions are checked
 //! first, and only then is the module activated in one after the other. If that is interrupted, the same deployment
 //! continues it, because a partition that already runs the module stays as it is.
+//!
+//! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
 
 use futures::future::try_join_all;
 use quorate_admin_api::{DryRunReport, Mode};
@@ -102,7 +104,8 @@ impl Deployment<'_> {
         try_join_all(dry_runs).await
     }
 
-    /// Returns the place of each partition. One of several partitions always needs its place.
+    /// Checks that the clusters fit their places, and returns these in the order of `partitions`. None is missing,
+    /// because `check_place` always returns the place if a service has several partitions.
     async fn check_places<'c>(&self, partitions: &[&'c Cluster]) -> Result<Vec<&'c Place>> {
         check_clusters_differ(partitions).await?;
         let checks =

@@ -1,7 +1,8 @@
 //! Checks, before a deployment, that the clusters and the module fit the places in the file of services.
 //!
-//! A place is the position of a cluster in its service. The partition key of a call decides which partition has its
-//! data, so a cluster with data must never become a different partition.
+//! A place is the position of a cluster in its service, such as `bank 2 of 4`. The file *lists* it, and the cluster
+//! *stores* it in its data. The partition key of a call decides which partition has the data for that call,
+//! so a cluster with data must never become a different partition.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::{AdminClient, CliError, Cluster, Result, UnconfirmedPolicy};
 /// Checks that a cluster has its listed place, or can still take it.
 ///
 /// Returns the place if the cluster must store it. That is so for one of several partitions, and for a module
-/// with messages.
+/// that exchanges messages with other clusters.
 pub(super) async fn check_place<'a>(
     deployment: &Deployment<'_>,
     cluster: &'a Cluster,
@@ -44,7 +45,7 @@ async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -
     }
     let get_modules = async |node: AdminClient| node.modules().await;
     let overview = cluster.ask_leader(UnconfirmedPolicy::Retry, get_modules).await?;
-    // The active module is never reinstalled.
+    // Deploying the active module changes nothing, so even a reinstall would keep the data.
     let is_active = deployment.has_hash(overview.active.as_deref());
     if deployment.mode == Mode::Reinstall && !is_active {
         return Ok(());

@@ -43,12 +43,15 @@ fn choose_previous(overview: &ModuleOverview) -> Result<String> {
     let Some(target) = target else {
         return Err(unknown_module("no other module was active before"));
     };
-    // After a rollback, the previous module is the one that was withdrawn. A second rollback must not bring it back.
+    // Suppose that v1 and v2 were deployed, and v2 was rolled back. Now the previous module is v2, but a second
+    // rollback must not bring it back. So refuse a target that first became active later than the active module.
+    // `None`, for a module that is not in the history, compares as the oldest.
     let target_since = first_activation(overview, Some(target));
     let active_since = first_activation(overview, overview.active.as_ref());
     if target_since > active_since {
         let text = "the previous module is newer than the active one, so nothing was changed";
-        return Err(ask_for_hash(text, overview, |_| true));
+        let any_module = |_: &ModuleActivation| true;
+        return Err(ask_for_hash(text, overview, any_module));
     }
     Ok(target.clone())
 }
@@ -96,6 +99,7 @@ fn ask_for_hash(
     unknown_module(text).hint("name the module that you want: `quorate module rollback HASH`")
 }
 
+/// In `rolled_back()`, the history is 0.1.0, 0.2.0 (hash `abab…`), 0.3.0 (`cdcd…`), and a rollback to 0.2.0.
 #[cfg(test)]
 mod tests {
     use super::*;

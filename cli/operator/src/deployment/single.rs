@@ -1,4 +1,5 @@
-//! A deployment or dry run at a single cluster. That may be one partition of a service.
+//! A deployment or dry run at a single cluster. That cluster may be one partition of a service. It then has a
+//! *place*, such as `bank 2 of 4`, which the deployment checks and stores in the data.
 
 use quorate_admin_api::{DryRunReport, Mode};
 

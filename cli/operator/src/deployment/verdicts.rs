@@ -1,6 +1,6 @@
 //! Decides from the leader's check whether a module may be activated.
 //!
-//! The report of the check has three parts: the changes that clients notice, the fate of the stored data, and the
+//! The report of the check has three parts: the changes that clients notice, the effect on the stored data, and the
 //! time for which commands will wait. In this file, `module` is the name of the new module in messages.
 
 use std::time::Duration;

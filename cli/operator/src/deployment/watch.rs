@@ -22,7 +22,7 @@ const ENDLESS: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) struct ProgressWatch<'a> {
     pub(super) dialog: &'a dyn Dialog,
     pub(super) deadline: MovableDeadline,
-    /// The time that is left after each sign of progress.
+    /// How long to wait for the next sign of progress.
     pub(super) patience: Duration,
 }
 
@@ -49,8 +49,8 @@ impl ProgressWatch<'_> {
             sleep(POLL_INTERVAL.min(self.deadline.get() - Instant::now())).await;
             let Ok(overview) = leader.until(self.deadline.get()).modules().await else { continue };
 
-            // Without a majority, a check ends, but a migration only stands still. So a running check always counts
-            // as progress, and a migration counts only if its step has changed.
+            // A check ends by itself if the leader loses its majority, so a running check always counts as progress.
+            // A migration stays in the overview even if it is stuck, so it counts only if its step has changed.
             let step = overview.migration.as_ref().map(|migration| migration.step);
             if overview.check.is_some() {
                 self.deadline.allow(self.patience);

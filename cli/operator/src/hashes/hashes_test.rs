@@ -16,7 +16,7 @@ struct HashNode {
 }
 
 /// Starts a node that has applied the entries up to `applied`. Each pair in `hashes` is an index, and the byte that
-/// fills the hash at this index.
+/// fills the hash at this index. So `node(7, &[(7, 8)])` is at entry 7, where its hash is `[8; 32]`.
 async fn node(applied: u64, hashes: &[(u64, u8)]) -> HashNode {
     let status = Arc::new(ApplyStatus::default());
     for (index, byte) in hashes {

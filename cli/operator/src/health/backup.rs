@@ -12,9 +12,9 @@ use serde::Serialize;
 
 use crate::escape::one_line;
 
-/// `quorate backup run` reports at least every 30 s.
+/// A report of the copy is old after this time. `quorate backup run` reports at least every 30 s.
 const COPY_SECONDS_MAX: u64 = 120;
-/// `quorate backup verify` should run every night.
+/// A report of a verification is old after this time. `quorate backup verify` should run every night.
 const VERIFICATION_SECONDS_MAX: u64 = 48 * 3600;
 const NO_REPORT: &str =
     "backup: unknown; the nodes have no report of `quorate backup run` since they started";
@@ -110,8 +110,8 @@ impl ArchiveVerdict {
     }
 }
 
-/// Returns the newest report of a kind, because a node may have missed one. Of two that are equally new, the worse
-/// one counts.
+/// Returns the newest report of a kind. The nodes can have different ones, because a node may have missed a report.
+/// Of two reports with the same age, one that is not ok wins, because `false` sorts first.
 fn newest(reports: &[JudgedReport], kind: BackupReportKind) -> Option<JudgedReport> {
     let of_kind = reports.iter().filter(|judged| judged.received.report.kind == kind);
     of_kind.min_by_key(|judged| (judged.received.age_seconds, judged.is_ok())).cloned()
@@ -190,10 +190,16 @@ impl JudgedReport {
 
 /// Uses the largest unit of which there are at least two.
 fn format_age(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / 86_400),
+    const MINUTE: u64 = 60;
+    const HOUR: u64 = 60 * MINUTE;
+    const DAY: u64 = 24 * HOUR;
+    if seconds < 2 * MINUTE {
+        format!("{seconds} s")
+    } else if seconds < 2 * HOUR {
+        format!("{} min", seconds / MINUTE)
+    } else if seconds < 2 * DAY {
+        format!("{} h", seconds / HOUR)
+    } else {
+        format!("{} days", seconds / DAY)
     }
 }

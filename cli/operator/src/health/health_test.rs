@@ -1,4 +1,9 @@
 //! Tests of the verdict on a cluster. They judge invented statuses, and start no node.
+//!
+//! A report has *problems*, which make the cluster unhealthy, and *notes*, which are only remarks.
+//!
+//! A *seat* is a stable position in a cluster: seat 4 has the node ids 4, 1004, 2004 and so on. A *spare* is a learner
+//! that has caught up, and whose vote would make the number of voters even.
 
 use quorate_admin_api::{Health, MemberInfo, MemberState, Role, Status};
 use quorate_node::admin::LAG_MAX;
@@ -10,34 +15,36 @@ use super::members::member_problem;
 use super::*;
 use crate::survey::SurveyedNode;
 
-const NONE: [&str; 0] = [];
+const NO_PROBLEMS: [&str; 0] = [];
 
-fn info(id: u64) -> MemberInfo {
+fn member_info(id: u64) -> MemberInfo {
     let [client, raft, admin] = [7400, 7401, 7402].map(|port| format!("10.0.0.{id}:{port}"));
     let client = format!("tcp://{client}");
     MemberInfo { id, incarnation: String::new(), raft, client, admin, voter: true }
 }
 
-/// Returns the status of a node of 0.1.1, which reports no `health`. Node 1 leads nodes 2 and 3.
+/// Returns the status of a healthy node. Node 1 leads nodes 2 and 3. The field `health` is absent, as in release 0.1.1.
 fn status(id: u64) -> Status {
     let status = json!({
         "node-id": id.to_string(), "name": format!("node-{id}"), "cluster-name": "dev", "cluster-id": "ab",
         "role": if id == 1 { "leader" } else { "follower" }, "leader": "1", "term": "3",
         "last-log-index": "1200", "committed-index": "1200", "applied-index": "1199",
         "module": { "name": "kv", "version": "0.1.0", "hash": "0123456789abcdef", "state-version": 1 },
-        "sessions": 2, "members": ([1, 2, 3].map(info)), "hash": "cd", "uptime-seconds": 61.7, "version": "0.1.0",
+        "sessions": 2, "members": ([1, 2, 3].map(member_info)), "hash": "cd",
+        "uptime-seconds": 61.7, "version": "0.1.0",
     });
     serde_json::from_value(status).expect("a valid status")
 }
 
-/// Judges the nodes that answer and the `silent` ones. `members` is the leader's answer.
-fn report(
+/// Judges a cluster from the statuses of the nodes that have `answered`, and the ids of the `silent` ones. `members` is
+/// the leader's list of its members, or the reason why the leader has sent none.
+fn judge(
     answered: impl IntoIterator<Item = Status>,
     silent: &[u64],
     members: Result<Vec<MemberStatus>, String>,
 ) -> ClusterReport {
     let node = |id, status| {
-        let MemberInfo { client, admin, .. } = info(id);
+        let MemberInfo { client, admin, .. } = member_info(id);
         SurveyedNode { member: Member { node: NodeId(id), client, admin }, status }
     };
     let answered = answered.into_iter().map(|status| node(status.node_id, Ok(status)));
@@ -48,24 +55,24 @@ fn report(
     report
 }
 
-/// Judges three nodes that answer, after a change of their statuses.
-fn changed(change: impl FnOnce(&mut [Status; 3])) -> ClusterReport {
+/// Judges three healthy nodes, after `change` has edited their statuses.
+fn judge_after(change: impl FnOnce(&mut [Status; 3])) -> ClusterReport {
     let mut statuses = [1, 2, 3].map(status);
     change(&mut statuses);
-    report(statuses, &[], Ok(Vec::new()))
+    judge(statuses, &[], Ok(Vec::new()))
 }
 
 #[test]
 fn node_in_a_closed_seat_is_named() {
     let leader = Status { closed_seats: vec![4], ..status(1) };
-    let report = report([leader, status(2), status(3)], &[], Ok(Vec::new()));
+    let report = judge([leader, status(2), status(3)], &[], Ok(Vec::new()));
     assert_eq!(report.notes, ["seat 4: a node waits for `quorate cluster seat open 4`"]);
 }
 
 #[test]
 fn silent_node_is_a_problem_and_drained_node_is_a_note() {
     let drained = Status { drained: true, ..status(2) };
-    let report = report([status(1), drained], &[3], Ok(Vec::new()));
+    let report = judge([status(1), drained], &[3], Ok(Vec::new()));
     assert_eq!(report.problems, ["node 3 does not answer: refused"]);
     assert_eq!(report.notes, ["node 2: drained, until `quorate cluster drain --off` or a restart"]);
     assert!(
@@ -75,36 +82,45 @@ fn silent_node_is_a_problem_and_drained_node_is_a_note() {
 
 #[test]
 fn problems_of_a_node_are_problems_of_the_cluster() {
-    assert_eq!(changed(|_| ()).problems, NONE);
+    assert_eq!(judge_after(|_| ()).problems, NO_PROBLEMS);
     assert_eq!(
-        changed(|[_, second, _]| second.role = Role::Stopped).problems,
+        judge_after(|[_, second, _]| second.role = Role::Stopped).problems,
         ["node 2 is starting or stopping"]
     );
+    // Each of these fields holds a warning of the node.
     let why = || Some("why".to_owned());
-    assert_eq!(changed(|[_, second, _]| second.other_cluster = why()).problems, ["node 2: why"]);
-    assert_eq!(changed(|[_, second, _]| second.users = why()).problems, ["node 2: why"]);
-    assert_eq!(changed(|[_, second, _]| second.identity = why()).problems, ["node 2: why"]);
+    assert_eq!(
+        judge_after(|[_, second, _]| second.other_cluster = why()).problems,
+        ["node 2: why"]
+    );
+    assert_eq!(judge_after(|[_, second, _]| second.users = why()).problems, ["node 2: why"]);
+    assert_eq!(judge_after(|[_, second, _]| second.identity = why()).problems, ["node 2: why"]);
     let health = Health { problem: why(), ..Health::default() };
-    assert_eq!(changed(|[_, second, _]| second.health = Some(health)).problems, ["node 2: why"]);
-    assert_eq!(changed(|[_, second, _]| second.certificate = why()).problems, NONE);
+    assert_eq!(
+        judge_after(|[_, second, _]| second.health = Some(health)).problems,
+        ["node 2: why"]
+    );
+    // A certificate that expires soon is only a note.
+    assert_eq!(judge_after(|[_, second, _]| second.certificate = why()).problems, NO_PROBLEMS);
 }
 
 #[test]
 fn leader_without_a_majority_does_not_lead() {
     let cut_off = Status { leader: None, ..status(1) };
-    let unlisted = || Err("no answer".to_owned());
-    for (alone, members) in [(cut_off, Ok(Vec::new())), (status(1), unlisted())] {
-        let report = report([alone], &[2, 3], members);
+    let no_member_list = || Err("no answer".to_owned());
+    // Node 1 is alone. In the first case it knows that, and in the second it still calls itself the leader.
+    for (alone, members) in [(cut_off, Ok(Vec::new())), (status(1), no_member_list())] {
+        let report = judge([alone], &[2, 3], members);
         assert_eq!(report.problems[..2], ["no node leads", "no majority: 1 of 3 voters answer"]);
         assert_eq!(report.leader, None);
     }
-    let problems = report([1, 2, 3].map(status), &[], unlisted()).problems;
+    let problems = judge([1, 2, 3].map(status), &[], no_member_list()).problems;
     assert_eq!(problems, ["the leader does not list the members: no answer"]);
 }
 
 #[test]
 fn leader_has_the_newer_term() {
-    let report = changed(|[_, second, _]| {
+    let report = judge_after(|[_, second, _]| {
         second.role = Role::Leader;
         second.leader = Some(2);
         second.term = 4;
@@ -116,10 +132,10 @@ fn leader_has_the_newer_term() {
 fn nodes_must_have_the_same_cluster_and_the_same_clients() {
     let groups =
         "ab on node 1 (10.0.0.1:7402), node 2 (10.0.0.2:7402); cd on node 3 (10.0.0.3:7402)";
-    let problems = changed(|[_, _, third]| third.cluster_id = Some("cd".to_owned())).problems;
+    let problems = judge_after(|[_, _, third]| third.cluster_id = Some("cd".to_owned())).problems;
     assert_eq!(problems, [format!("these nodes belong to different clusters: {groups}")]);
     let with_hashes = |hashes: [Option<&str>; 3]| {
-        let report = changed(|statuses| {
+        let report = judge_after(|statuses| {
             for (status, hash) in statuses.iter_mut().zip(hashes) {
                 status.clients_hash = hash.map(str::to_owned);
             }
@@ -128,15 +144,17 @@ fn nodes_must_have_the_same_cluster_and_the_same_clients() {
     };
     let problems = with_hashes(["ab", "ab", "cd"].map(Some));
     assert_eq!(problems, [format!("the nodes have different lists of clients: {groups}")]);
-    assert_eq!(with_hashes([Some("ab"), Some("ab"), None]), NONE);
-    let problems = changed(|[_, second, _]| second.file_only = true).problems;
+    assert_eq!(with_hashes([Some("ab"), Some("ab"), None]), NO_PROBLEMS);
+    let problems = judge_after(|[_, second, _]| second.file_only = true).problems;
     assert_eq!(problems, ["node 2 ignores the list of clients: it has security.file-only"]);
 }
 
 #[test]
 fn only_the_newest_list_of_members_counts() {
-    let behind = Status { committed_index: 7, members: [1, 3, 9].map(info).into(), ..status(3) };
-    assert_eq!(report([status(1), status(2), behind], &[9], Ok(Vec::new())).problems, NONE);
+    // Node 3 lags, and still lists node 9, which was removed. So the silence of node 9 is no problem.
+    let behind =
+        Status { committed_index: 7, members: [1, 3, 9].map(member_info).into(), ..status(3) };
+    assert_eq!(judge([status(1), status(2), behind], &[9], Ok(Vec::new())).problems, NO_PROBLEMS);
 }
 
 /// Returns a voter that answers and has all entries.
@@ -144,7 +162,8 @@ fn voter(id: u64) -> MemberStatus {
     MemberStatus { id, voter: true, answers: true, behind: Some(0), state: None, note: None }
 }
 
-/// Returns a learner as a leader of 0.1.3 lists it: with a note, but without a state.
+/// Returns a learner as a leader of release 0.1.3 lists it. It has no `state`, so the verdict depends on `note`, the
+/// text with which the leader describes the member to people.
 fn learner(id: u64, note: &str) -> MemberStatus {
     MemberStatus { voter: false, note: Some(note.to_owned()), ..voter(id) }
 }
@@ -154,7 +173,7 @@ fn reserved(id: u64, note: &str) -> MemberStatus {
     MemberStatus { answers: false, behind: None, ..learner(id, note) }
 }
 
-/// Judges `member` in a cluster that also has this number of healthy voters. Returns "" if there is no problem.
+/// Judges `member` in a cluster that also has `voters` healthy voters. Returns "" if there is no problem.
 fn problem_beside(voters: u64, member: MemberStatus) -> String {
     let id = member.id;
     let mut members: Vec<MemberStatus> = (1..=voters).map(voter).collect();
@@ -163,8 +182,8 @@ fn problem_beside(voters: u64, member: MemberStatus) -> String {
 }
 
 /// Judges three healthy nodes whose leader lists `member`.
-fn report_with(member: MemberStatus) -> ClusterReport {
-    report([1, 2, 3].map(status), &[], Ok(vec![member]))
+fn judge_with_member(member: MemberStatus) -> ClusterReport {
+    judge([1, 2, 3].map(status), &[], Ok(vec![member]))
 }
 
 #[test]
@@ -179,6 +198,7 @@ fn leader_tells_which_members_do_not_help() {
     let copying =
         MemberStatus { behind: Some(5), ..learner(9, "copies the data, 5 entries behind") };
     assert_eq!(problem_beside(3, copying), joining);
+    // Beside two voters, a spare should get a vote. Beside three, it is meant to have none.
     assert_eq!(problem_beside(2, learner(9, "spare")), joining);
     assert_eq!(problem_beside(3, learner(9, "spare")), "");
 }
@@ -186,10 +206,10 @@ fn leader_tells_which_members_do_not_help() {
 #[test]
 fn open_seat_and_member_without_its_own_address_are_problems() {
     let silent = MemberStatus { answers: false, behind: Some(9), ..learner(1002, "seat 2: ...") };
-    assert_eq!(report_with(silent).problems, ["node 1002 does not answer the leader"]);
+    assert_eq!(judge_with_member(silent).problems, ["node 1002 does not answer the leader"]);
     let open_seat = reserved(1004, "seat 4: ...");
-    assert_eq!(report_with(open_seat).problems, ["seat 4 is open, and has no node yet"]);
-    assert_eq!(report_with(reserved(4, "invited")).problems, NONE);
+    assert_eq!(judge_with_member(open_seat).problems, ["seat 4 is open, and has no node yet"]);
+    assert_eq!(judge_with_member(reserved(4, "invited")).problems, NO_PROBLEMS);
 }
 
 #[test]
@@ -202,15 +222,16 @@ fn reworded_note_with_the_same_state_gives_the_same_verdict() {
         assert_eq!(problem_beside(3, joining), "node 9 is still joining or leaving", "{note}");
 
         let open_seat = MemberStatus { state: Some(MemberState::SeatOpen), ..reserved(1004, note) };
-        let error = report_with(open_seat).verdict().unwrap_err();
+        let error = judge_with_member(open_seat).verdict().unwrap_err();
         assert_eq!(error.message(), "seat 4 is open, and has no node yet", "{note}");
 
         let invited = MemberStatus { state: Some(MemberState::Invited), ..reserved(4, note) };
-        assert_eq!(report_with(invited).verdict(), Ok(()), "{note}");
+        assert_eq!(judge_with_member(invited).verdict(), Ok(()), "{note}");
     }
 }
 
-/// Returns a good report of the backup as a node shows it, except for the fields in `changes`.
+/// Returns a good report of a backup process, as a node shows it, except for the fields in `changes`. `kind` is "copy"
+/// for `quorate backup run`, and "verification" for `quorate backup verify`.
 fn backup_report(kind: &str, age_seconds: u64, changes: &Value) -> Value {
     let mut report = json!({
         "kind": kind, "archive": "/a", "cluster-id": "ab", "age-seconds": age_seconds,
@@ -220,30 +241,33 @@ fn backup_report(kind: &str, age_seconds: u64, changes: &Value) -> Value {
     report
 }
 
-fn good_report(kind: &str, age_seconds: u64) -> Value {
+fn good_backup_report(kind: &str, age_seconds: u64) -> Value {
     backup_report(kind, age_seconds, &json!({}))
 }
 
 /// Returns the JSON of the verdict on the backup. The argument has the reports of node 1, of node 2, and so on.
 fn backup_verdict(reports_by_node: &[&[Value]]) -> Value {
-    let report = changed(|statuses| {
+    let report = judge_after(|statuses| {
         for (status, reports) in statuses.iter_mut().zip(reports_by_node) {
             status.backup = serde_json::from_value(json!(reports)).unwrap();
         }
     });
+    // Even a bad backup does not make the cluster unhealthy.
     assert!(report.healthy);
     json!(report)["backup"].take()
 }
 
 #[test]
 fn backup_is_ok_with_a_recent_copy_and_a_recent_verification() {
-    let verdict =
-        backup_verdict(&[&[good_report("copy", 5)], &[good_report("verification", 9000)]]);
+    let verdict = backup_verdict(&[
+        &[good_backup_report("copy", 5)],
+        &[good_backup_report("verification", 9000)],
+    ]);
     let lines = ["backup /a: can be restored from monday to friday", "backup /a: verified 2 h ago"];
     assert_eq!(verdict["ok"], true);
     assert_eq!(verdict["lines"], json!(lines));
     for alone in ["copy", "verification"] {
-        let verdict = backup_verdict(&[&[good_report(alone, 5)]]);
+        let verdict = backup_verdict(&[&[good_backup_report(alone, 5)]]);
         assert_eq!(verdict["ok"], false);
         assert!(verdict["lines"].to_string().contains("no report"), "{verdict}");
     }
@@ -253,15 +277,17 @@ fn backup_is_ok_with_a_recent_copy_and_a_recent_verification() {
 #[test]
 fn doubtful_report_of_the_backup_shows_as_what_it_is() {
     for (kind, other) in [("copy", "verification"), ("verification", "copy")] {
+        // Each case has the age of the report in seconds, its changed fields, the expected state, and a part of the
+        // expected lines. A line break is shown as `\n`, whose backslash JSON escapes again.
         for (age, changes, state, text) in [
             (200_000, json!({}), "old", "OLD"),
             (5, json!({ "cluster-id": "cd" }), "other-cluster", "OTHER CLUSTER"),
             (5, json!({ "problem": "a\ngap" }), "problem", r"a\\ngap"),
             (5, json!({ "restorable": null }), "problem", "nothing of this cluster"),
         ] {
-            let of_first_node = [backup_report(kind, age, &changes), good_report(other, 5)];
+            let of_first_node = [backup_report(kind, age, &changes), good_backup_report(other, 5)];
             // The second node has missed the doubtful report, and still has an older one.
-            let of_second_node = [good_report(kind, age + 30)];
+            let of_second_node = [good_backup_report(kind, age + 30)];
             let verdict = backup_verdict(&[&of_first_node, &of_second_node]);
             assert_eq!(verdict["ok"], false);
             assert_eq!(verdict["archives"][0][kind]["state"], state);

@@ -1,5 +1,6 @@
 //! Judges the members by the leader's list. The list also has ids that are reserved for nodes which have not joined
-//! yet: one for each unused token, and one for each open seat.
+//! yet: one for each unused join token, and one for each open seat. A *seat* is a stable position in the cluster. It is
+//! open while a node without data may take it.
 
 use quorate_admin_api::MemberStatus;
 use quorate_node::admin::LAG_MAX;
@@ -32,7 +33,7 @@ pub(super) fn member_problem(id: u64, members: &[MemberStatus]) -> Option<String
     Some(format!("node {id} is still joining or leaving"))
 }
 
-/// Returns the problem of a member that the survey has not asked, because it has no address of its own.
+/// Returns the problem of a member that was not asked for its status, because it has no address of its own.
 pub(super) fn unsurveyed_member_problem(
     member: &MemberStatus,
     members: &[MemberStatus],
@@ -43,7 +44,7 @@ pub(super) fn unsurveyed_member_problem(
     if member.is_about_seat() {
         return Some(format!("seat {} is open, and has no node yet", seat_of(member.id)));
     }
-    // A token may stay unused.
+    // An unused join token is not a problem.
     None
 }
 

@@ -113,6 +113,7 @@ pub(super) fn node_notes(status: &Status) -> Vec<String> {
     if let Some(expiry) = &status.certificate {
         notes.push(format!("node {id}: {expiry}"));
     }
+    // A seat is a stable position in the cluster. An operator must open it before an additional node can take it.
     for seat in &status.closed_seats {
         notes.push(format!("seat {seat}: a node waits for `quorate cluster seat open {seat}`"));
     }

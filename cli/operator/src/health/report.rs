@@ -1,6 +1,6 @@
 //! The verdict on one cluster, from the answers of its nodes. This file has no I/O.
 //!
-//! A *problem* makes the cluster unhealthy. A *note* only informs.
+//! A *problem* makes the cluster unhealthy. A *note* only informs. The *survey* has the status of each node.
 
 use quorate_admin_api::{MemberStatus, Role, Status};
 use quorate_protocol::v2::Member;
@@ -23,8 +23,11 @@ pub struct ClusterReport {
     pub leader: Option<String>,
     /// The problems of the whole cluster, and then those of each node.
     pub problems: Vec<String>,
-    /// Stuck messages, and a wrong place. They do not make the cluster unhealthy, because scripts wait for its health
-    /// before they restart a node. Null if the leader could not be asked.
+    /// Stuck messages to other clusters, or a cluster that is not the listed partition. Null if the leader could not
+    /// be asked.
+    ///
+    /// These problems leave `healthy` true. Scripts wait for `healthy` before they restart a node, and a problem of
+    /// the service must not hold them up.
     pub service_problems: Option<Vec<String>>,
     /// Settings of operators, changes under way and warnings.
     pub notes: Vec<String>,
@@ -136,7 +139,7 @@ pub(super) fn find_leader(survey: &Survey) -> Option<Leader<'_>> {
 /// Returns the id of the leader, unless it has evidently lost its majority.
 fn working_leader(survey: &Survey, members: &Result<Vec<MemberStatus>, String>) -> Option<u64> {
     let leader = find_leader(survey)?;
-    // A node of 0.1.1 still calls itself the leader then. But it lists the members only if a majority confirms it.
+    // A node of 0.1.1 calls itself the leader even without a majority. But it then fails to list the members.
     if members.is_err() && lost_majority(survey).is_some() {
         return None;
     }

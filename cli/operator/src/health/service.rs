@@ -1,5 +1,7 @@
 //! Finds the problems of a cluster as a part of a service: messages to other clusters that are stuck, and a stored
 //! place that differs from the one in the file of services.
+//!
+//! A *place* is the position of a cluster among the partitions of its service, such as `bank 2 of 4`.
 
 use quorate_schema::Place;
 
@@ -21,6 +23,7 @@ pub(super) async fn problems(leader: LeaderClient, listed: Option<&Place>) -> Ve
     {
         problems.push(problem);
     }
+    // One sentence for each receiving partition that does not get its messages.
     problems.extend(info.stuck_pairs);
     problems.iter().map(|problem| one_line(problem)).collect()
 }

@@ -12,6 +12,7 @@ use crate::{CliError, Cluster, Exit, Result, Slug};
 /// One cluster in the file of services.
 #[derive(Debug)]
 pub struct ListedPartition {
+    /// The position in its service, such as `bank 2 of 4`.
     pub place: Place,
     pub endpoints: Vec<String>,
     /// Base URLs of the HTTP API.
@@ -129,7 +130,7 @@ async fn report_of(cluster: Result<Cluster>, deadline: Instant) -> Result<Cluste
     cluster.health(deadline).await
 }
 
-/// Finds different addresses that lead to one cluster, which the file alone does not show.
+/// Adds a problem to partitions whose different addresses lead to one cluster. The file alone does not show that.
 fn mark_shared_clusters(clusters: &mut [ClusterSummary]) {
     let duplicates: Vec<Option<Place>> =
         clusters.iter().map(|cluster| other_place_of(cluster, clusters)).collect();
@@ -149,7 +150,7 @@ fn other_place_of(cluster: &ClusterSummary, all: &[ClusterSummary]) -> Option<Pl
     Some(duplicate.place.clone())
 }
 
-/// Finds the partitions that a deployment to their service has not reached.
+/// Adds a problem to each partition that runs a different module from the first partition of its service.
 fn mark_mixed_modules(clusters: &mut [ClusterSummary]) {
     for partitions in clusters.chunk_by_mut(|one, next| one.service == next.service) {
         let mut with_module = partitions.iter_mut().filter(|cluster| cluster.module.is_some());

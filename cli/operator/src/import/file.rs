@@ -32,16 +32,18 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 /// An input whose lines have been checked. It has at least one command.
 #[derive(Debug)]
 pub struct CommandFile {
-    /// For messages.
+    /// Names the input in error messages.
     pub(super) name: String,
-    /// Identifies the input across runs, and so names its journals: the canonical path, or for a pipe the first command.
+    /// Identifies the input, so that a later run finds the recorded progress (`journal.rs`). For a file, this is its
+    /// canonical path. A pipe has no path, so its first command stands in.
     pub(super) origin: String,
-    /// The hash of all commands, if they come from a pipe.
+    /// For a pipe, the hash of all commands. It tells apart two pipes that have the same first command.
     pub(super) pipe_hash: Option<String>,
     /// The number of commands.
     pub(super) count: usize,
     /// The number of the line with the last command.
     pub(super) last_line: usize,
+    /// Fails every read once the file on disk has changed.
     file: UnchangedFile,
 }
 
@@ -69,7 +71,7 @@ impl CommandFile {
     fn from_regular_file(file: File, name: &str, canonical_path: &Path) -> Result<Self> {
         let mut input = Self::unchecked(file, name)?;
         input.origin = canonical_path.display().to_string();
-        input.check()?;
+        input.scan()?;
         Ok(input)
     }
 
@@ -79,12 +81,14 @@ impl CommandFile {
             CliError::input(format!("cannot copy {name} to {}: {error}", directory.display()))
         })?;
         let mut input = Self::unchecked(copy, name)?;
+        // Start with the hash of no command. `scan` adds each command to it.
         input.pipe_hash = Some(String::new());
-        let first_command = input.check()?;
+        let first_command = input.scan()?;
         input.origin = first_command.get().to_owned();
         Ok(input)
     }
 
+    /// Returns an incomplete value. The caller must call [`Self::scan`], and set `origin`.
     fn unchecked(file: File, name: &str) -> Result<Self> {
         let file = UnchangedFile::new(file).map_err(|error| unreadable(name, &error))?;
         Ok(Self {
@@ -97,8 +101,8 @@ impl CommandFile {
         })
     }
 
-    /// Reads all lines, counts the commands, and hashes those of a pipe. Returns the first command.
-    fn check(&mut self) -> Result<Box<RawValue>> {
+    /// Checks all lines, and fills in `count`, `last_line` and, for a pipe, `pipe_hash`. Returns the first command.
+    fn scan(&mut self) -> Result<Box<RawValue>> {
         self.check_format()?;
         let mut first_command = None;
         let mut lines = self.file.lines();
@@ -148,11 +152,13 @@ impl CommandFile {
 
     /// Returns `None` for an empty line or a comment.
     fn parse_line(&self, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
+        // The reader has cut a line that is too long. Without its byte order mark, the rest could seem to fit.
         let is_too_long = line.len() > LINE_BYTES_MAX;
         let line = without_byte_order_mark(line);
         let invalid =
             |problem: &str| CliError::input(format!("{} {problem}", self.location(number)));
         if is_too_long {
+            // The user has probably put all commands into one JSON array.
             if line.starts_with(b"[") {
                 return Err(self.array_error(number));
             }
@@ -224,7 +230,7 @@ mod tests {
     #[test]
     fn lines_of_all_editors_keep_their_numbers_across_buffers() {
         for line_end in ["\n", "\r\n", "\r"] {
-            // The first line end begins with the last byte of the first buffer.
+            // The comment leaves one byte of the reader's buffer, so that `\r\n` is split between two reads.
             let comment = "#".repeat(BUFFER_BYTES - 1);
             let text = [&*comment, "", "\u{feff} [1] ", "  # two", "2"].join(line_end);
             let saved = save(text.as_bytes());

@@ -1,7 +1,8 @@
 //! The local file that records how far an import has come in one cluster.
 //!
-//! Idempotency keys alone are not enough: they expire, and they change if the input is edited. With the journal, a
-//! later run needs the cluster's memory for one command at most.
+//! Each command has an idempotency key, but that alone cannot prevent a repeat: the cluster forgets these keys, and an
+//! edited input has different ones. With the journal, a later run skips the finished commands by itself. It relies on
+//! an idempotency key only for the one command that was in flight.
 //!
 //! The journal counts the commands that are *done*. The next command is in one of two states:
 //!
@@ -32,20 +33,24 @@ const FILE_BYTES: usize = 512;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct ImportState {
-    /// The common part of all idempotency keys. Empty until the import has begun.
+    /// A hash over all commands that the input had in the first run. Every idempotency key is derived from it. Empty
+    /// until the import has begun.
     id: String,
-    /// The log index of the last reinstallation before the import, or 0.
+    /// The log index of the last reinstallation (an activation that deleted all data) before the import, or 0.
     reinstalled: u64,
-    /// The index and time of the last activation before the import. A restore keeps them.
+    /// The log index and time of the last activation of a module before the import. If a different cluster has the same
+    /// activation, it was restored from a backup of this one (`past.rs`).
     activation: String,
     /// The number of commands that are applied or skipped.
     done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,
-    /// The number of refusals of the next command. The cluster would repeat a refusal for the same idempotency key.
+    /// How often the next command was refused. This number is part of its idempotency key, because the cluster would
+    /// answer the same key with the stored refusal.
     refusals: u32,
     pending: Option<PendingCommand>,
-    /// The hash of all commands of a pipe, if the last run has reached its end.
+    /// The hash of all commands, if they came from a pipe and the last run has reached its end. Journals of a pipe are
+    /// found by its first command, so this tells a repeat from a new input that begins alike.
     #[serde(default)]
     finished: Option<String>,
 }
@@ -110,7 +115,8 @@ impl Journal {
         self.state.reinstalled
     }
 
-    /// Forgets all progress. The id is complete once [`Self::add_to_id`] has got all commands of the input.
+    /// Forgets all progress, and begins a new import. The caller must then pass every command of the input to
+    /// [`Self::add_to_id`], which hashes it onto `id_seed`.
     pub(super) fn restart(&mut self, id_seed: String, reinstall_index: u64, activation: String) {
         self.state = ImportState {
             id: id_seed,
@@ -159,7 +165,8 @@ impl Journal {
         digest(&format!("{} {} {}", self.state.id, self.state.done, self.state.refusals))
     }
 
-    /// Call this before each attempt to send the next command. Fails if the cluster may have forgotten an earlier attempt.
+    /// Call this before each attempt to send the next command. The first attempt saves the command as pending. A later
+    /// one fails if the first is so old that the cluster may have forgotten the idempotency key.
     pub(super) fn begin_attempt(&mut self, command: &str) -> Result<()> {
         let Some(pending) = &self.state.pending else {
             let hash = chain_hash(&self.state.hash, command);
@@ -181,6 +188,7 @@ impl Journal {
         self.state.pending = None;
     }
 
+    /// Makes the pending command unsent again, and gives it a new idempotency key.
     pub(super) fn note_refusal(&mut self) {
         self.state.refusals += 1;
         self.state.pending = None;
@@ -200,7 +208,7 @@ pub(super) struct JournalFiles<'a> {
 }
 
 impl<'a> JournalFiles<'a> {
-    /// `origin` identifies the input.
+    /// `origin` identifies the input: it is the path of a file, or the first command of a pipe.
     pub(super) fn new(directory: &'a Path, origin: &str) -> Self {
         Self { directory, prefix: format!("import-{}-", hex::encode(digest(origin))) }
     }
@@ -223,6 +231,7 @@ impl<'a> JournalFiles<'a> {
         format!("{}{cluster_id}.json", self.prefix)
     }
 
+    /// Reads the journals whose file names begin with `name_prefix`, which may be a whole name. Skips damaged ones.
     fn readable_states(&self, name_prefix: &str) -> Vec<ImportState> {
         let Ok(entries) = fs::read_dir(self.directory) else { return Vec::new() };
         let mut states = Vec::new();

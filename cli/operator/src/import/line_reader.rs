@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 use std::time::SystemTime;
 
-/// This is more than any cluster accepts in a command.
+/// 16 MiB, which is more than any cluster accepts in a command.
 pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
 pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
@@ -43,7 +43,7 @@ impl UnchangedFile {
         Ok(bytes)
     }
 
-    /// Returns a new reader, which stands before the first line.
+    /// Returns a new reader, which is positioned before the first line.
     pub(super) fn lines(&self) -> LineReader<'_> {
         let bytes = ByteReader { source: self, position: 0 };
         let reader = BufReader::with_capacity(BUFFER_BYTES, bytes);

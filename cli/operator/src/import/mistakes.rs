@@ -10,7 +10,7 @@ use super::file::{CommandFile, CommandLine};
 use crate::{CliError, Result, SuspectTime};
 
 pub(super) fn check(file: &CommandFile, schema: &Schema, options: &ImportOptions) -> Result<()> {
-    // A command without a name can have any type, and so may really be an array.
+    // If the schema has no named commands, the module's one command can have any type, and may really be an array.
     let refuses_arrays = !schema.commands().is_empty();
     let checks_times = !options.allows_1970 && schema.types.values().any(Definition::is_timestamp);
     for line in file.commands() {

@@ -1,6 +1,7 @@
 //! Finds out whether a cluster still has the data that earlier runs of an import have sent to it.
 //!
-//! A journal cannot tell this alone, because two events remove data without its knowledge:
+//! The journal, a local file with the progress of the import, cannot tell this alone. Two events remove data without
+//! its knowledge:
 //!
 //! - A *reinstallation* activates a module and deletes all data. The import must then begin again.
 //! - A *restore* creates a new cluster from a backup, which has an unknown part of the import. The new cluster has a
@@ -30,7 +31,8 @@ pub(super) struct Past<'a> {
 }
 
 impl<'a> Past<'a> {
-    /// Checks the place of the cluster, and compares its history with the journals of `file` in `directory`.
+    /// Checks that the cluster is the expected partition, and compares its activations with the journals of `file` in
+    /// `directory`.
     pub(super) async fn of(
         cluster: &'a Cluster,
         file: &CommandFile,
@@ -48,6 +50,7 @@ impl<'a> Past<'a> {
         let reinstall_index = history.last_reinstall_index();
         let activations = history.labels_since(reinstall_index);
         let journals = JournalFiles::new(directory, &file.origin);
+        // There is no journal for this cluster, but the journal of another cluster names one of its activations.
         let is_restored = !journals.exists_for(&history.cluster_id)
             && journals.activations().iter().any(|recorded| activations.contains(recorded));
         Ok(Self {

@@ -1,5 +1,5 @@
-//! The part of an import that goes to one cluster. Each partition has its own journal, because it can be restored or
-//! reinstalled alone.
+//! The part of an import that goes to one cluster. Each partition has its own journal (a local file with the
+//! progress), because a partition can be restored or reinstalled alone.
 //!
 //! A target is used in two passes over the file. The first pass sends nothing: it shows all commands to the target,
 //! which works out where to continue ([`Resumption`]). The second pass skips the commands that are done, and sends the
@@ -26,9 +26,10 @@ pub(super) struct Target<'a> {
     reached: usize,
 }
 
-/// The work of the first pass.
+/// Says whether the import is new or continues an earlier run, and so what the first pass has to do.
 enum Resumption {
-    /// The import begins. The first pass hashes all commands into its id, and marks those before `from_line` as done.
+    /// The import begins. The first pass hashes all commands into the id of the import, from which the idempotency keys
+    /// are derived. It also marks the commands before `from_line` as done.
     New { from_line: Option<usize> },
     /// An earlier run has sent commands. The first pass hashes the same number of commands of the file. The result
     /// must equal the hash in the journal.
@@ -97,7 +98,8 @@ impl<'a> Target<'a> {
     /// After the first pass, fails with the reason if `file` does not continue the input of earlier runs.
     pub(super) fn check_input(&self, file: &CommandFile) -> Result<(), String> {
         let name = &file.name;
-        // Only the user knows whether this is the earlier input with more lines, or a new one.
+        // An earlier run has imported a pipe to its end, and this input begins in the same way, but is different.
+        // Only the user knows whether it is the earlier input with more lines, or a new one.
         if let Some(finished) = self.journal.finished_pipe()
             && file.pipe_hash.as_deref() != Some(finished)
         {
@@ -120,8 +122,9 @@ impl<'a> Target<'a> {
         self.reached <= self.journal.done_count()
     }
 
-    /// Repeats the next command until it has an outcome, or until the cluster's timeout. The outcome reaches the file
-    /// of the journal only with the next command, or with [`Self::save_journal`].
+    /// Repeats the next command until it has an outcome, or until the cluster's timeout.
+    ///
+    /// The journal records the outcome only in memory. The next call saves it, and so does [`Self::save_journal`].
     pub(super) async fn send(&mut self, json: &RawValue) -> Result<Applied> {
         let command = KeyedCommand::from_json(self.journal.idempotency_key(), json);
         let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;

@@ -1,5 +1,7 @@
-//! Runs the rounds of one pair. A [`Courier`] decides which requests to send. This file sends them, and adds a backoff
-//! after failures.
+//! Carries the messages of one *pair*: one sending and one receiving partition. Each *round* reads a batch of messages,
+//! delivers it, and acknowledges it at the sender.
+//!
+//! A [`Courier`] decides which requests to send. This file sends them, and adds a backoff after failures.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use super::links::Links;
 use super::problem_log::ProblemLog;
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// A stopped pair waits for a person, and each attempt may use all the fuel of its receiver.
+/// A pair *stops* if its messages cannot be delivered until an operator acts. Frequent attempts would not help, and
+/// each one may cost the receiver the full fuel limit of a command.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
 /// The state of one pair. It is kept between rounds.

@@ -1,5 +1,8 @@
 //! The relay's session with each cluster, and the requests that it sends there.
 //!
+//! A [`Place`] names a cluster by its service and partition. A *courier* decides which requests carry the messages of
+//! one *pair*, which is one sender and one receiver.
+//!
 //! Errors are plain strings, because the relay only logs them and tries again.
 
 use std::cell::RefCell;
@@ -21,10 +24,10 @@ use crate::{CliError, Cluster, Result};
 /// The session of a killed relay expires after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
-/// Replaces the wait for an entry, at a node that is too old for that query.
+/// The pause of [`Links::wait_for_entry_after`] if its query fails, as it does at an old node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The links to all clusters. The keys have the library's type for a place, which couriers use.
+/// The links to all clusters. The keys are the `Place` of `quorate_guest`, which couriers use, not that of the schema.
 #[derive(Debug)]
 pub(super) struct Links(BTreeMap<Place, Link>);
 
@@ -70,7 +73,8 @@ impl Links {
         let _ = timeout(CLOSE_TIME_MAX, join_all(clients.iter().map(Client::close))).await;
     }
 
-    /// Returns the pairs of a sender. A module without messages does not understand the query, and has none.
+    /// Returns the pairs of a sender. A module without messages does not understand the query, so it returns an error
+    /// or some other answer. Its outbox then counts as empty.
     pub(super) async fn outbox(&self, sender: &Place) -> Result<OutboxStatus, String> {
         match self.send(Request::query(sender, &Query::Outbox(()))).await? {
             Outcome::Success(json) => {
@@ -97,7 +101,7 @@ impl Links {
         Ok(description.is_ok_and(|description| description.waiting))
     }
 
-    /// Returns what each cluster has recorded about its senders. Leaves out the clusters that do not tell.
+    /// Returns each cluster's records of the messages that it has received. Leaves out a cluster whose query fails.
     pub(super) async fn inboxes(&self) -> BTreeMap<Place, Vec<Receipt>> {
         let answers = join_all(self.places().map(|place| self.inbox(place))).await;
         let mut inboxes = BTreeMap::new();
@@ -116,8 +120,8 @@ impl Links {
         }
     }
 
-    /// Waits until the cluster has applied an entry after `index`, and returns its newest index. The node ends the wait
-    /// after half a second.
+    /// Waits until the cluster has applied an entry after `index`, and returns its newest index. The node itself holds
+    /// back the answer to the reserved query `quorate.after`, for at most half a second.
     pub(super) async fn wait_for_entry_after(&self, cluster: &Place, index: u64) -> u64 {
         let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
         if let Ok(client) = self.0[cluster].client()

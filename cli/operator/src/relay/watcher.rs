@@ -1,5 +1,7 @@
 //! Watches the outbox of one cluster, and runs a [`Carrier`] for each of its pairs in which messages wait.
 //!
+//! A *pair* is this cluster and one receiving partition. A *round* delivers one batch of their messages.
+//!
 //! The watcher repeats three steps:
 //!
 //! 1. Query the outbox.
@@ -62,10 +64,7 @@ impl<'a> OutboxWatcher<'a> {
         let mut seen_index = 0;
         loop {
             let Observation { asked_at, outbox } = self.observe(next_query_at, &mut running).await;
-            match &outbox {
-                Ok(_) => self.problem.clear(),
-                Err(why) => self.problem.set(why.clone()),
-            }
+            self.update_problem(&outbox);
             let outbox = outbox.ok();
 
             for id in self.take_due_pairs(outbox.as_ref()) {
@@ -89,7 +88,7 @@ impl<'a> OutboxWatcher<'a> {
             });
             tokio::select! {
                 index = next_entry => seen_index = index,
-                // Its last round may have missed the newest message.
+                // Query again, because the carrier's last round may have missed the newest message.
                 Some(carrier) = running.next() => self.make_idle(carrier),
             }
         }
@@ -116,7 +115,15 @@ impl<'a> OutboxWatcher<'a> {
         }
     }
 
-    /// Returns the pairs in which messages wait, and those that the relay's comparison wants to have checked.
+    fn update_problem(&mut self, outbox: &Result<OutboxStatus, String>) {
+        match outbox {
+            Ok(_) => self.problem.clear(),
+            Err(why) => self.problem.set(why.clone()),
+        }
+    }
+
+    /// Returns the pairs that need a round: those in which messages wait, and this sender's pairs in
+    /// `Relay::pairs_to_check`. Removes the latter from that set.
     fn take_due_pairs(&self, outbox: Option<&OutboxStatus>) -> BTreeSet<PairId> {
         let mut due = BTreeSet::new();
         if let Some(outbox) = outbox {
@@ -142,7 +149,8 @@ impl<'a> OutboxWatcher<'a> {
     }
 }
 
-/// A module without messages has neither a place nor pairs. A module with messages soon has one of the two.
+/// Returns true if the module seems to use messages, so that its outbox is worth watching closely. Such a module soon
+/// has pairs, or a place (its stored position in a service). Other modules have neither.
 fn sends_messages(outbox: &OutboxStatus) -> bool {
     outbox.place.is_some() || !outbox.pairs.is_empty()
 }

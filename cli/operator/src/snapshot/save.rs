@@ -20,6 +20,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the nodes are asked again while none leads.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Another round is tried only if this much time is left, for the pause, the survey and the request.
+const RETRY_TIME_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct SavedSnapshot {
@@ -42,13 +44,13 @@ impl Cluster {
         let download = Download { cluster: self, stale, new_writer: &new_writer, progress };
         let deadline = self.deadline();
         loop {
+            // The survey asks all nodes for their status. It may take a third of the time.
             let survey = Box::pin(self.survey(share_of_time(deadline, 3))).await?;
             let error = match Box::pin(download.try_nodes(survey, deadline)).await {
                 Err(error) if error.slug() == Slug::NoLeader && !stale => error,
                 result => return result,
             };
-            // Another round needs time for the pause, the survey and the request.
-            if Instant::now() + 4 * RETRY_PAUSE >= deadline {
+            if Instant::now() + RETRY_TIME_MIN >= deadline {
                 return Err(
                     error.hint("if the majority is lost, --stale saves the data that is left")
                 );
@@ -89,6 +91,7 @@ impl<W: SnapshotWriter> Download<'_, W> {
         self.cluster.first_answer(&admins, deadline, ADMIN_HINT, try_node).await
     }
 
+    /// Lets one node write a snapshot, downloads it, and deletes it at the node, even if the download has failed.
     async fn save_from(&self, node: AdminClient) -> Result<SavedSnapshot, NodeError> {
         let mut writer = (self.new_writer)().map_err(NodeError::Final)?;
         self.progress.begin(0, "waiting for the node to write the snapshot");
@@ -146,7 +149,8 @@ fn is_old_node(status: &Status) -> bool {
     status.health.is_none()
 }
 
-/// Lets a majority confirm an old node as the leader. A node of 0.1.1 asks for that before it lists the members.
+/// Checks that an old node still leads, by asking it for the members. A node of 0.1.1 answers this request only after
+/// a majority has confirmed its leadership.
 async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
     match node.members().await {
         Ok(_) => Ok(()),
@@ -180,7 +184,7 @@ fn try_next(error: RequestError) -> NodeError {
     }
 }
 
-/// Makes an error final, because a stream already has a part of this snapshot, which no other node can continue.
+/// Makes an error final, because a pipe already has a part of this snapshot, which no other node can continue.
 fn incomplete(error: NodeError) -> NodeError {
     let why = match error {
         NodeError::Final(error) => return NodeError::Final(error),

@@ -18,7 +18,7 @@ pub trait SnapshotWriter {
 
 #[derive(Debug, Clone, Copy)]
 pub struct WrittenSnapshot {
-    /// The number of keys. Unknown for a stream, which cannot be read back.
+    /// The number of keys. Unknown for a pipe, which cannot be read back.
     pub keys: Option<u64>,
     pub bytes: u64,
 }

@@ -1,6 +1,6 @@
 //! `quorate access add`: generates the identity of a new client or operator, and admits it.
 //!
-//! The secret key is on disk before the cluster hears of it, and stays there whatever happens next. So the command can
+//! The secret key is on disk before its public key is sent, and stays there whatever happens next. So the command can
 //! be repeated: it then finds the key in the directory, and perhaps in the list of clients too.
 
 use std::path::PathBuf;
@@ -81,6 +81,7 @@ pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     let directory = ClientFolder::new(&cluster, &path, &args.name, args.ca.as_deref())?;
     let plan = async |list: &AccessInfo| plan_addition(args, &directory, list);
     let confirmed = cluster.change_access(&describe_admission(&args.name, &path), plan).await?;
+    // The plan has created the identity, so this only reads it.
     let identity = NewIdentity::new(directory.find_or_create(args.rights())?, &path, confirmed);
     print_result(&identity, NewIdentity::text, options)
 }

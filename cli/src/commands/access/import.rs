@@ -1,4 +1,5 @@
-//! `quorate access import`: copies a file `clients` into the replicated list.
+//! `quorate access import`: copies a file `clients`, with the public keys that a node admits, into the replicated list
+//! of clients.
 
 use std::path::PathBuf;
 

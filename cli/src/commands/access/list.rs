@@ -1,4 +1,4 @@
-//! `quorate access list`: shows the keys that a node admits.
+//! `quorate access list`: shows the public keys that a node admits.
 
 use clap::Args;
 use quorate_admin_api::KeyInfo;

@@ -1,6 +1,7 @@
 //! `quorate access rotate`: gives a client or an operator a second key, with the same name and rights.
 //!
-//! Like `access add`, the command writes the secret key to disk before the cluster hears of it, so it can be repeated.
+//! Like `access add`, the command writes the secret key to disk before it sends the public key. So the command can
+//! be repeated.
 //!
 //! The old key may come from the file `clients` instead of the replicated list. A line of that file says what a key may
 //! send, but not whether its owner is also an operator, who needs a certificate. The user must then say so.
@@ -47,7 +48,7 @@ pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     let directory = ClientFolder::new(&cluster, &args.out, name, args.ca.as_deref())?;
 
-    // The plan runs at least once, and sets both from the old key.
+    // These first values are placeholders. `plan` runs at least once, and derives both from the name's newest key.
     let mut rights = Rights::Client;
     let mut was_role_unknown = false;
     let plan = async |list: &AccessInfo| {
@@ -59,16 +60,23 @@ pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
     };
     let confirmed = cluster.change_access(&describe_admission(name, &args.out), plan).await?;
 
+    let may_be_operator = was_role_unknown && args.ca.is_none();
+    let advice = next_steps(name, may_be_operator);
+    let identity = NewIdentity::new(directory.find_or_create(rights)?, &args.out, confirmed);
+    print_result(&identity, |identity| format!("{}\n{advice}", identity.text()), options)
+}
+
+/// `may_be_operator` is true if the new identity is that of a client, although `name` may belong to an operator.
+fn next_steps(name: &str, may_be_operator: bool) -> String {
     let mut advice =
         format!("when nobody uses the old key: quorate access revoke {name} --old-key");
-    if was_role_unknown && args.ca.is_none() {
+    if may_be_operator {
         advice += &format!(
             "\nThe new identity is that of a client. If {name} is an operator, revoke the name instead, and \
              add it again with --ca and --reuse-name."
         );
     }
-    let identity = NewIdentity::new(directory.find_or_create(rights)?, &args.out, confirmed);
-    print_result(&identity, |identity| format!("{}\n{advice}", identity.text()), options)
+    advice
 }
 
 /// Returns the change for a name that has these `keys`. Generates the identity only if the change is possible.
@@ -136,6 +144,7 @@ fn rights_of_successor(old: &KeyInfo, args: &RotateArgs) -> Result<Rights> {
 }
 
 /// Returns the rights of a client that had `rights`. `None` if only an operator can have them.
+/// The variants `File...` are the rights in a line of the file `clients`.
 fn as_client(rights: Rights) -> Option<Rights> {
     match rights {
         Rights::Client | Rights::FileCommandQuery => Some(Rights::Client),

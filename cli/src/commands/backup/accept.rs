@@ -1,4 +1,5 @@
-//! `quorate backup accept`: records that the gaps of an archive are known.
+//! `quorate backup accept`: records that the gaps of an archive are known. A gap is a range of log entries that the
+//! archive cannot restore. `quorate_backup` calls it a *loss*.
 
 use serde_json::json;
 

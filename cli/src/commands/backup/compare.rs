@@ -45,6 +45,7 @@ pub(crate) struct BackupCompareArgs {
 
 #[derive(Debug, Serialize)]
 struct DifferenceOutput {
+    /// The operation in the log that was answered.
     #[serde(flatten)]
     origin: OriginOutput,
     /// The answer that the client got.

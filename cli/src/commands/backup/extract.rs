@@ -1,4 +1,6 @@
-//! `quorate backup extract`: writes the state at one entry to a snapshot.
+//! `quorate backup extract`: writes the state at one log entry to a snapshot file.
+//!
+//! An archive has one or more *timelines*. Each is one history of the data, and a restore begins a new one.
 
 use std::path::{Path, PathBuf};
 
@@ -114,6 +116,7 @@ pub(super) async fn extract(
 ) -> Result<ExtractOutput> {
     let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
+    // `archive` is the part of the archive that belongs to one timeline.
     let (archive, index) = reader.find(&args.point()).await.map_err(|error| match error {
         Error::Incomplete(_) if args.at.is_some() => {
             CliError::from(error).hint("for the newest state, leave out --at")
@@ -128,7 +131,7 @@ pub(super) async fn extract(
     }
     let host = ThisHost::new(options)?;
     let export = Replay::up_to(&archive, &host, index).await?.export().await?;
-    let bytes = write(&export, target, &host.progress).await?;
+    let bytes = write_snapshot(&export, target, &host.progress).await?;
     host.progress.end();
     warn_of_damage(&archive);
     Ok(ExtractOutput {
@@ -146,7 +149,11 @@ pub(super) async fn extract(
 }
 
 /// Returns the length of the file.
-async fn write(export: &Export<'_>, target: &Target, progress: &dyn Progress) -> Result<u64> {
+async fn write_snapshot(
+    export: &Export<'_>,
+    target: &Target,
+    progress: &dyn Progress,
+) -> Result<u64> {
     let mut writer = target.writer()?;
     progress.begin(export.chunks(), "saving the snapshot");
     for number in 0..export.chunks() {

@@ -1,6 +1,9 @@
 //! `quorate backup history`: shows the operations that changed a key.
 //!
 //! The log has commands, not their effects. So this replays the log, and watches the key.
+//!
+//! An archive has one or more *timelines*, which are searched in turn. Each is one history of the data, and a restore
+//! begins a new one.
 
 use clap::Args;
 use quorate_admin_api::Entry;
@@ -46,7 +49,7 @@ struct ChangeOutput {
     #[serde(flatten)]
     origin: OriginOutput,
     timeline: String,
-    /// `None` if the key was deleted.
+    /// The key and its new value. This is an entry of the data, not of the log. `None` if the key was deleted.
     value: Option<Entry>,
 }
 
@@ -86,6 +89,7 @@ fn timelines_since<'a>(reader: &'a Reader<'_>, since_us: u64) -> Result<Vec<Arch
     let mut archives = Vec::new();
     for timeline in reader.timelines() {
         let archive = reader.archive(timeline);
+        // A span is an unbroken range of entries. The last one ends where the timeline ends.
         let is_recent = archive.catalog.spans().last().is_some_and(|span| span.to_us >= since_us);
         if is_recent || timeline == current {
             archives.push(archive);
@@ -110,9 +114,10 @@ async fn search(
             value: value.map(|value| Entry::new(&key, &value)),
         };
         count += 1;
+        let needs_header = count == 1;
         host.progress.suspend(|| match options.output {
             Format::Json => print_json(&change),
-            Format::Text if count == 1 => {
+            Format::Text if needs_header => {
                 print(&format!("{} => VALUE AFTERWARDS\n{}", OriginOutput::HEADER, change.row()))
             }
             Format::Text => print(&change.row()),

@@ -1,7 +1,8 @@
 //! `quorate backup list`: shows what an archive can restore.
 //!
 //! An archive has one or more *timelines*, each of which is one history of the data. A *span* is a part of a timeline
-//! in which every state can be restored. A *gap* is a range of entries that should be there, and is not.
+//! in which every state can be restored. A *gap* is a range of entries that should be there, and is not. The
+//! crate `quorate_backup` calls it a *loss*.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ struct ListOutput {
     gaps: Vec<GapOutput>,
     /// Clusters that have no complete snapshot.
     incomplete: Vec<String>,
-    /// The retention of the newest timeline, if it is recorded.
+    /// The time for which the newest timeline keeps old states, if that is recorded.
     keep_seconds: Option<u64>,
 }
 
@@ -51,6 +52,7 @@ struct SpanOutput {
 struct GapOutput {
     #[serde(flatten)]
     entries: EntryRange,
+    /// An operator has acknowledged the gap with `quorate backup accept`.
     accepted: bool,
 }
 

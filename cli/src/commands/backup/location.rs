@@ -44,7 +44,7 @@ impl ArchiveArgs {
         }
     }
 
-    /// Lists the timelines that `--cluster` selects. There is at least one.
+    /// Returns a reader of the timelines (histories of the data) that `--cluster` selects. There is at least one.
     pub(super) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
         let selector = self.cluster.as_deref().unwrap_or_default();
         let reader = Reader::open(store, self.private_keys()?, selector).await?;
@@ -88,7 +88,7 @@ impl ArchiveSource {
     }
 }
 
-/// Opens a bucket, or a directory with `open_directory`.
+/// Opens a bucket or a directory. `open_directory` decides whether a missing directory is created.
 pub(crate) fn open(
     location: &str,
     open_directory: fn(&Path) -> std::io::Result<Directory>,

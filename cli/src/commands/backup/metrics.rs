@@ -26,6 +26,7 @@ pub(super) async fn serve_metrics(
         async { ([(CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], text) }
     };
     let router = Router::new().route("/metrics", get(scrape));
+    // This server has no host name of its own, and no TLS.
     serve(address, "", router, None, driver.clone()).await.map_err(|error| {
         let text = format!("cannot listen on {address} (--metrics): {error}");
         CliError::new(Exit::REFUSED, Slug::CannotListen, text)

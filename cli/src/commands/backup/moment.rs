@@ -9,7 +9,8 @@ pub(super) fn now_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 
-/// A [`Moment`] is a range of microseconds, because a written time has a limited precision.
+/// Parses a time, or an age such as `2h`. A [`Moment`] is a range of microseconds, because a written time has a limited
+/// precision.
 pub(super) fn parse_time(text: &str) -> Result<Moment, &'static str> {
     time::parse(text, now_us()).ok_or(
         "expected a time with a clear zone, such as 2026-12-26T09:10:00Z or 2026-12-26 10:10 +01, \
@@ -21,6 +22,7 @@ pub(super) fn parse_time(text: &str) -> Result<Moment, &'static str> {
 mod tests {
     use super::*;
 
+    /// 2024-01-19T16:00:00Z.
     const TIME_US: u64 = 1_705_680_000_000_000;
 
     #[test]
@@ -51,7 +53,9 @@ mod tests {
         ] {
             assert_eq!(parse_time(text), Ok(TIME_US..=TIME_US), "{text}");
         }
+        // A time before 1970 becomes 0.
         assert_eq!(parse_time("1000y"), Ok(0..=0));
+        // The second argument is the current time: two hours and one microsecond after the epoch.
         assert_eq!(time::parse("2 hours ago", 7_200_000_001), Some(1..=1));
     }
 

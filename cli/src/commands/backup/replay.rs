@@ -49,12 +49,13 @@ pub(super) struct ThisHost {
     engine: Engine,
     directory: TempDir,
     pub(super) progress: ProgressBar,
-    shown_task: Cell<Option<Task>>,
+    /// The progress bar restarts when this changes.
+    shown_stage: Cell<Option<ShownStage>>,
 }
 
-/// A task on the progress bar.
+/// The stage of the replay that the progress bar shows, and the length of the bar.
 #[derive(Clone, Copy, PartialEq)]
-struct Task {
+struct ShownStage {
     stage: Stage,
     steps: u64,
 }
@@ -66,7 +67,7 @@ impl ThisHost {
             driver: driver()?,
             engine: engine()?,
             progress: ProgressBar::new(options),
-            shown_task: Cell::default(),
+            shown_stage: Cell::default(),
         })
     }
 }
@@ -99,9 +100,9 @@ impl Host for ThisHost {
     }
 
     fn show_progress(&self, stage: Stage, done: u64, all: u64) {
-        let task = Some(Task { stage, steps: all });
-        if self.shown_task.get() != task {
-            self.shown_task.set(task);
+        let current = Some(ShownStage { stage, steps: all });
+        if self.shown_stage.get() != current {
+            self.shown_stage.set(current);
             let description = match stage {
                 Stage::ReadingSnapshot => "reading the snapshot",
                 Stage::InstallingSnapshot => "installing the snapshot",

@@ -41,14 +41,17 @@ pub(crate) struct BackupRestoreArgs {
 struct Output<'a> {
     #[serde(flatten)]
     restored: RestoreOutput,
+    /// The history in the archive from which the state comes.
     timeline: &'a str,
+    /// True if the archive had a hash from the cluster to compare with.
     hash_checked: bool,
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
     let archive = args.state.archive.source(options)?;
     // Begin before the long replay, so that an unsuitable data directory fails early.
-    let config = read_config(&args.source, None)?.config;
+    let join_token = None;
+    let config = read_config(&args.source, join_token)?.config;
     let restore = Restore::begin(config, "the backup".to_owned()).await?;
 
     let directory = temporary_directory()?;

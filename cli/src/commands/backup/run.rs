@@ -1,6 +1,7 @@
 //! `quorate backup run`: copies snapshots and the log to an archive, until a signal stops it.
 //!
-//! The copier publishes its status in a channel. Two readers pass that on: as reports to the nodes, and as metrics.
+//! The *copier* of `quorate_backup` does the work, and publishes its status in a channel.
+//! Two readers pass that on: as reports to the nodes, and as metrics.
 
 use std::ffi::OsStr;
 use std::mem::discriminant;
@@ -33,7 +34,7 @@ Examples:
   quorate backup run --to /var/lib/quorate-backup
   quorate backup run --to s3://backups/orders --keep 7d --metrics 0.0.0.0:7404";
 
-/// A new snapshot is due after this much log, which limits the time of a replay.
+/// A new snapshot is due after this much log (1 GiB), which limits the time of a replay.
 const LOG_BYTES_PER_SNAPSHOT: u64 = 1 << 30;
 /// Time between two reviews, in which the copier lists the archive again, and tidies it.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
@@ -62,11 +63,12 @@ pub(crate) struct BackupRunArgs {
     metrics: Option<SocketAddr>,
 }
 
-/// The value of `--keep`. `None` stands for the default, which must not shorten the retention of an archive.
+/// The value of `--keep`, or `None` if the user has given none. An archive that has recorded a retention of 90 days
+/// then keeps it, and is not cut to the default.
 #[derive(Debug, Clone, Copy)]
 struct Keep(Option<Duration>);
 
-/// Tells the default of `--keep` from the same value on the command line, which a plain function cannot do.
+/// Distinguishes the default of `--keep` from the same value on the command line, which a plain function cannot do.
 #[derive(Clone)]
 struct KeepParser;
 
@@ -100,7 +102,7 @@ impl TypedValueParser for KeepParser {
 
 fn parse_keep(text: &str) -> Result<Duration, &'static str> {
     match parse_duration(text) {
-        // A user who writes 1m probably means a month, and would lose the archive.
+        // The minimum is for a user who writes 1m and means a month. One minute would delete the archive.
         Ok(keep) if keep >= Duration::from_secs(3600) => Ok(keep),
         _ => Err("expected a time of at least 1h, such as 30d"),
     }
@@ -120,8 +122,10 @@ fn parse_recipients(keys: &[String]) -> Result<Vec<Recipient>> {
         let recipient = key.parse::<Recipient>();
         recipients.push(recipient.map_err(|why| CliError::input(format!("--encrypt-to: {why}")))?);
     }
-    // The variants of a recipient are the two kinds of key.
-    if recipients.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1])) {
+    // `Recipient` has one variant for post-quantum keys, and one for the others.
+    let has_mixed_kinds =
+        recipients.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1]));
+    if has_mixed_kinds {
         return Err(CliError::input("--encrypt-to cannot mix post-quantum keys with others"));
     }
     Ok(recipients)

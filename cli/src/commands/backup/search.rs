@@ -21,9 +21,12 @@ pub(super) struct OriginOutput {
     operation: u32,
     /// The name of an authenticated client.
     caller: Option<String>,
+    /// The id of the signed-in user who sent the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
+    /// The kind of operation, such as `command` or `timer`.
     cause: &'static str,
+    /// The payload of a command, or a short description of any other operation.
     command: String,
 }
 

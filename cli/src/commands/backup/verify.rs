@@ -2,6 +2,8 @@
 //!
 //! If the user names both an archive and a cluster, the result is also reported to the nodes, even after a failure.
 //! `quorate cluster status` then shows it.
+//!
+//! An archive has one or more *timelines*. Each is one history of the data, and a restore begins a new one.
 
 use std::time::Duration;
 
@@ -59,7 +61,7 @@ struct VerifyOutput {
     /// The last entry whose hash was compared with the cluster's. 0 without a replay.
     hash_checked_index: String,
     snapshots: u64,
-    /// Gaps that were accepted.
+    /// The number of gaps (lost ranges of entries) that an operator has accepted.
     gaps: usize,
     /// Time for which the archive may lack commands.
     age_seconds: u64,
@@ -146,7 +148,8 @@ fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding
                 from_us: verified.from_us,
                 to_us: verified.complete_us,
             }),
-            // A replaced timeline may have the id of the present cluster, so the nodes could not notice this.
+            // The nodes see only the cluster id, which an old timeline can share with the current one. So they cannot
+            // tell by themselves that the wrong timeline was verified.
             problem: replaced.clone(),
             left_out,
         },

@@ -25,6 +25,7 @@ pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let node = args.node;
     confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
+    // If the leader's answer is lost, do not retry. Report an unknown outcome, with this hint.
     let unconfirmed = UnconfirmedPolicy::Unknown("`quorate cluster status` shows the members");
     let remove = async |leader: AdminClient| leader.remove_member(node).await;
     let done = cluster.ask_leader(unconfirmed, remove).await?;

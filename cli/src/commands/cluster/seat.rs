@@ -1,4 +1,4 @@
-//! `quorate cluster seat`: admits a node to a seat that has none.
+//! `quorate cluster seat`: admits a node to an empty seat.
 //!
 //! A seat is a stable number in a cluster, such as that of a pod. Its node gets a new id with each new data directory.
 

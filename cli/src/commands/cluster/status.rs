@@ -45,7 +45,7 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result {
     Ok(Exit::OK)
 }
 
-/// Formats the table of the nodes, with the remarks below it. The problems are not here: they become the error.
+/// Formats the table of the nodes, with the remarks below it. Leaves out the problems, which become the error.
 fn format_report(report: &ClusterReport) -> String {
     let rows = report.nodes.iter().map(|node| node_row(node, report));
     let mut text = format_table(&HEADER, rows);

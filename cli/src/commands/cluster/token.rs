@@ -1,6 +1,6 @@
 //! `quorate cluster token`: invites a new node.
 //!
-//! The leader reserves an id, and returns a token with which one node can join. In a secure cluster, the node also
+//! The leader reserves an id, and returns a join token with which one node can join. In a secure cluster, the node also
 //! needs an identity for this id, which the command can generate.
 
 use std::path::{Path, PathBuf};
@@ -116,7 +116,8 @@ impl NewHost {
     }
 }
 
-/// Checks that `keys`, the directory `ca`, belongs to the cluster that has just accepted the identity of this process.
+/// Checks that the certificate authority `keys`, from the directory `ca`, is that of the running cluster. The cluster
+/// has just accepted the identity of this process. So it is enough that this identity trusts the authority.
 fn check_authority(cluster: &Cluster, keys: &ClusterFolder, ca: &Path) -> Result<()> {
     let Some(identity) = cluster.identity() else {
         return Err(CliError::input("the cluster has no keys, so a node with keys cannot join it")

@@ -1,4 +1,4 @@
-//! The files of the page, which are part of the binary.
+//! The static files of the console's web page, which are embedded in the binary. `server.rs` serves them.
 
 macro_rules! embed {
     ($($name:literal,)*) => {
@@ -79,6 +79,7 @@ mod tests {
                 imports += 1;
             }
         }
+        // Shows that the search above finds imports at all.
         assert!(imports > FILES.len());
     }
 }

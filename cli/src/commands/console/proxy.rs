@@ -28,7 +28,7 @@ const NODE_TIME_MAX: Duration = Duration::from_secs(60);
 const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct ClusterProxy {
-    /// `None` for a cluster that is in no file of services.
+    /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no file of services.
     place: Option<Place>,
     /// An error if the identity for this cluster cannot be read. All its requests then fail with this error.
     cluster: Result<Cluster>,

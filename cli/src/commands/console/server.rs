@@ -25,13 +25,14 @@ use super::files;
 use super::proxy::ClusterProxy;
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// Longest body of a request: a module.
+/// Maximum size of the body of a request: 64 MiB. The largest bodies are modules.
 const BODY_BYTES_MAX: usize = 64 << 20;
 /// Names the cluster that a request is for, so that each tab can show a different one.
 const CLUSTER_HEADER: &str = "quorate-cluster";
 
 pub(super) struct ConsoleServer {
     pub(super) port: u16,
+    /// The page sends it as a bearer token.
     pub(super) secret: String,
     /// In the order of the menu. Never empty.
     pub(super) clusters: Vec<ClusterProxy>,

@@ -1,4 +1,5 @@
-//! `quorate data export`: prints the data of one log entry as lines of JSON.
+//! `quorate data export`: prints the data, as of one log index, as lines of JSON. An `Entry` here is one key with its
+//! value.
 
 use std::io::{self, IsTerminal as _};
 
@@ -64,7 +65,7 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
     };
     let mut buffer = String::new();
     let mut count = 0;
-    // The visitor cannot return an error, so it keeps it here and stops the scan.
+    // The closure cannot return an error, so it stores the error here and stops the scan.
     let mut printed = Ok(());
     file.scan(&prefix, &mut |stored_key, value| {
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
@@ -75,7 +76,9 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
             printed = print(&buffer);
             buffer.clear();
         }
-        if printed.is_ok() && stored_key.starts_with(&prefix) { Visit::More } else { Visit::Stop }
+        // The scan only begins at the prefix, and would go on into the following collections.
+        let is_past_prefix = !stored_key.starts_with(&prefix);
+        if printed.is_err() || is_past_prefix { Visit::Stop } else { Visit::More }
     })?;
     printed?;
     if !buffer.is_empty() {
@@ -87,7 +90,8 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
 /// Formats an entry as a line of JSON. Stored JSON is embedded only if it can be printed byte for byte. Other JSON
 /// becomes `text`.
 fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
-    // An upgraded row has its version before the JSON, as in `v2 {"a":1}`, so its format is text.
+    // A row of a table can have a version before the JSON, as in `v2 {"a":1}`. Such a value has the format `Text`, but
+    // is printed as `"version":2,"json":{"a":1}`. Without a version, `row` is the whole value.
     let (version, row) = split_row_version(value.as_bytes());
     let (row_format, row) = show_value(row);
     let is_exact_json = row_format == ValueFormat::Json && one_line(row.trim()) == *row;
@@ -116,6 +120,7 @@ mod tests {
             (b"\0\xff", r#""hex":"00ff""#),
         ] {
             let expected = format!("{{\"collection\":\"a\",\"key\":\"k\",{field}}}\n");
+            // This is the stored form of the key `k` in the collection `a`.
             assert_eq!(line(&Entry::new(b"a\0k\0\x01", value)), expected);
         }
     }

@@ -38,6 +38,7 @@ pub(super) async fn run(args: &DataGetArgs, options: &GlobalArgs) -> Result {
         return Err(CliError::input("--raw does not write to a terminal")
             .hint("redirect the output, or leave out --raw"));
     }
+    // A collection with a single value (an `Item`) stores it under the empty key.
     let key = Some(args.key.clone().unwrap_or_default());
     let selection =
         EntrySelection { collection: args.collection.clone(), key, ..Default::default() };

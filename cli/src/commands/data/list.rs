@@ -52,7 +52,8 @@ pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
             ..Default::default()
         };
         let page = args.source.entries(selection, options).await?;
-        if page.data.entries.is_empty() && args.prefix.is_none() && args.after.is_none() {
+        let is_filtered = args.prefix.is_some() || args.after.is_some();
+        if page.data.entries.is_empty() && !is_filtered {
             return Err(no_collection(name, page.index));
         }
         print_result(&page, |page| entries_text(&page.data), options)?;
@@ -95,6 +96,7 @@ fn entries_text(page: &Entries) -> String {
         None if page.entries.is_empty() => "no such keys".to_owned(),
         None => table,
         Some(next) => {
+            // A shell needs `'\''` for a quote inside single quotes.
             format!("{table}\nthere are more: add --after '{}'", next.replace('\'', r"'\''"))
         }
     }

@@ -26,7 +26,9 @@ pub(super) struct SourceArgs {
 impl SourceArgs {
     pub(super) async fn collections(&self, options: &GlobalArgs) -> Result<DataAt<Collections>> {
         let ask = async |node: AdminClient| node.collections(self.stale).await;
-        self.read(options, |file| data::collections(file, u64::MAX), ask).await
+        // In a file, all keys are counted.
+        let effort_max = u64::MAX;
+        self.read(options, |file| data::collections(file, effort_max), ask).await
     }
 
     pub(super) async fn entries(
@@ -86,7 +88,7 @@ fn warn_of_stale_data() {
 /// Tells people on standard error how new the data is. JSON has the index as a field.
 pub(super) fn note_index(index: u64, options: &GlobalArgs) {
     if options.output == Format::Text {
-        // After `2>&1 | head`, nobody reads it.
+        // Standard error may be closed, as after `2>&1 | head`.
         let _ = writeln!(io::stderr(), "as of entry {index}");
     }
 }

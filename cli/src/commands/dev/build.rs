@@ -9,6 +9,6 @@ pub(super) struct Build {
     pub(super) code: Bytes,
     /// The files of the generated clients that the project asks for.
     pub(super) clients: Vec<PathBuf>,
-    /// The main file of the project's worker.
+    /// The main file of the project's worker: a client program that does the module's jobs.
     pub(super) worker: Option<PathBuf>,
 }

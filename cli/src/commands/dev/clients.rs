@@ -1,7 +1,11 @@
-//! Keeps the generated clients of a project up to date.
+//! Keeps the generated clients of a project up to date, after each deployment of `quorate dev --watch`.
 //!
-//! A project lists their files in Cargo.toml or package.json. Other code depends on the types in an existing client,
-//! so a client keeps its precision (plain numbers, bigint, or dates), and its hooks for React.
+//! A project lists the files of its clients in Cargo.toml or package.json. Other code depends on the types in an
+//! existing client, so the new version keeps two properties of the old one:
+//!
+//! - Its hooks for React, if it has any.
+//! - Its *precision*. `Loose` has plain numbers, `Exact` has bigint for wide integers, and `Dates` also has dates for
+//!   timestamps.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -17,6 +17,7 @@ use crate::options::GlobalArgs;
 use crate::terminal::dialog::TerminalDialog;
 
 /// A custom section of WebAssembly without content. Appending it changes nothing but the hash of a module.
+/// The bytes are the section id 0, the size 6, and the name with its length 5.
 const EMPTY_SECTION: &[u8] = b"\0\x06\x05empty";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,13 +77,17 @@ impl ServiceDeployment<'_> {
         self.targets.len() > 1
     }
 
-    /// Only a partition, and a module with messages, need to know their place.
+    /// The place is the cluster's position in its service, such as `bank 2 of 4`. Only one of several partitions, and a
+    /// module that sends or receives messages, need it.
     fn place_to_store<'t>(&self, target: &'t Target<'_>) -> Option<&'t Place> {
         if self.is_partitioned() || self.has_messages() { Some(&target.plan.place) } else { None }
     }
 
-    /// Data is deleted only after an attempt to keep it has failed. By then, the first partitions may already run
-    /// the module, and a cluster does not reinstall its active module. So the module gets a different hash.
+    /// Returns the code to deploy. To delete the data of several partitions, the module needs a new hash.
+    ///
+    /// Data is deleted only after an attempt to keep it has failed. Suppose that this attempt has succeeded at
+    /// partition 1, and failed at partition 2. Partition 1 already runs the module, so it would ignore a
+    /// reinstallation with the same hash, and keep its data.
     fn code_for(&self, policy: DataPolicy) -> Bytes {
         if policy == DataPolicy::Delete && self.is_partitioned() {
             Bytes::from([&self.code[..], EMPTY_SECTION].concat())
@@ -92,8 +97,8 @@ impl ServiceDeployment<'_> {
     }
 
     async fn deploy_over_data(&self, target: &Target<'_>, code: &Bytes) -> Result<DeployedModule> {
-        // The project may have the same name as the built-in module of a new cluster, but is not a later version of
-        // it. So it is installed and not upgraded, unless the built-in module has data.
+        // A new cluster runs the built-in module `kv`. A project may have that name too, without being a later version
+        // of it. So first try to install the project. If the built-in module has data, go on with `Mode::Auto`.
         let may_be_new = self.is_first && target.plan.args.module.is_none();
         if may_be_new && has_only_default_module(&target.cluster).await? {
             match self.deploy_as(Mode::Install, target, code).await {
@@ -109,7 +114,8 @@ impl ServiceDeployment<'_> {
         self.deploy_as(Mode::Auto, target, code).await
     }
 
-    /// Deploys to one cluster. Begins again whenever a node stops or starts, to wait for the right nodes.
+    /// Deploys to one cluster. While a node is stopped, the deployment must wait only for a majority (`force`). So it
+    /// begins again whenever the user stops or starts a node.
     async fn deploy_as(
         &self,
         mode: Mode,

@@ -1,6 +1,6 @@
 //! The archive that `quorate dev` keeps of its own cluster, for `quorate backup history` and related commands.
 //!
-//! It is an ordinary backup in the data directory, written by the same copier as that of `quorate backup run`.
+//! It is an ordinary backup in the data directory, written by the same code as that of `quorate backup run`.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,7 +19,8 @@ use crate::local_node::runtime::driver;
 
 /// Directory of the archive, in the data directory.
 const DIRECTORY: &str = "archive";
-/// Bounds the archive: four snapshots, each with 64 MiB of log, or with as much as its own size.
+/// Keeps the archive small: it has at most four snapshots. A new one is due when the log since the last snapshot is
+/// larger than both 64 MiB and that snapshot.
 const POLICY: Policy = Policy {
     interval: Duration::from_secs(1),
     review_interval: Duration::from_secs(600),
@@ -41,6 +42,7 @@ fn unwritable(data: &Path, error: &io::Error) -> CliError {
     CliError::host(format!("cannot write to {}: {error}", data.display()))
 }
 
+/// The archive, and the status of the copier that writes it.
 pub(super) struct History {
     store: Directory,
     status: watch::Sender<CopyStatus>,
@@ -66,11 +68,12 @@ impl History {
         Ok(Copier { source, store, policy: POLICY, driver, status }.run().await)
     }
 
-    /// Commands that are sent before the first snapshot would be missing from the history.
+    /// Call this before the first command is sent. Commands before the first snapshot would be missing from the
+    /// archive.
     pub(super) async fn wait_for_first_snapshot(&self) {
         let mut status = self.status.subscribe();
         let archived = status.wait_for(|status| status.newest.is_some());
-        // A timeout is not an error, because the cluster is also useful without a history.
+        // A timeout is not an error, because the cluster is also useful without an archive.
         let _ = timeout(FIRST_SNAPSHOT_TIME_MAX, archived).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the standard input of `quorate dev`, which has both orders for the nodes and answers to questions.
+//! Reads the standard input of `quorate dev`, which has both orders for the nodes (`stop 1`) and answers to questions.
 //!
 //! One thread reads all lines. A line that begins with `stop` or `start` is always an order. Any other line answers the
 //! open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it as invalid.
@@ -121,7 +121,12 @@ fn dispatch_lines(orders: &mpsc::Sender<String>, questions: &std_mpsc::Receiver<
 /// Returns false if no question is open. Skips questions that have been withdrawn.
 fn answer_open_question(line: &str, questions: &std_mpsc::Receiver<Question>) -> bool {
     let answer = is_yes(line.as_bytes());
-    questions.try_iter().any(|question| question.send(answer).is_ok())
+    for question in questions.try_iter() {
+        if question.send(answer).is_ok() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns `None` at the end of the input. A terminal has no end, even after Ctrl-D.
@@ -142,5 +147,6 @@ fn read_line() -> Option<String> {
 /// move the job to the background during a read. So a read begins only in the foreground, once a line has arrived.
 fn can_read_at_once(terminal: &io::Stdin) -> bool {
     let is_background = tcgetpgrp(terminal).is_ok_and(|group| group != getpgrp());
+    // `ioctl_fionread` returns the number of bytes that wait to be read.
     !is_background && rustix::io::ioctl_fionread(terminal) != Ok(0)
 }

@@ -1,7 +1,11 @@
 //! Gives each cluster of `quorate dev` its name, its ports and its directory.
 //!
-//! A cluster that runs alone keeps its nodes directly in the data directory. The clusters of services have the
-//! subdirectories `NAME/partition-N`. Data from an earlier run is refused if it has a different layout.
+//! There are two layouts. By default, one cluster runs *alone*, and keeps its nodes directly in the data directory.
+//! With directories or `--partitions` on the command line, *services* run. A service has one module, and a cluster for
+//! each of its partitions, in the subdirectory `NAME/partition-N`.
+//!
+//! A [`ServiceRecord`] in the data directory lists the services of earlier runs, so that they keep their ports. Data
+//! from an earlier run is refused if it has a different layout.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +30,7 @@ struct RequestedService {
     count: u32,
 }
 
-/// Plans all clusters, in the data directory `data`.
+/// Plans all clusters, in the data directory `data`. If services run, also updates their record there.
 pub(super) fn plan(args: &DevArgs, data: &Path) -> Result<Vec<ServicePlan>> {
     let record = ServiceRecord::read(data)?;
     if args.runs_services() {
@@ -36,6 +40,7 @@ pub(super) fn plan(args: &DevArgs, data: &Path) -> Result<Vec<ServicePlan>> {
     }
 }
 
+/// Plans the cluster that runs alone. Fails if `data` still has the data of a service.
 fn plan_only_cluster(args: &DevArgs, data: &Path, record: &ServiceRecord) -> Result<ServicePlan> {
     for RecordedService { name, count } in record.services() {
         if data.join(name).is_dir() {
@@ -53,13 +58,15 @@ fn plan_services(
     data: &Path,
     mut record: ServiceRecord,
 ) -> Result<Vec<ServicePlan>> {
-    if node_directory(data, 1).exists() && record.services().is_empty() {
+    let has_lone_cluster = node_directory(data, 1).exists() && record.services().is_empty();
+    if has_lone_cluster {
         let content = "one cluster, from a run without directories or --partitions";
         return Err(different_layout(data, content));
     }
     let mut plans = Vec::new();
     for service in requested_services(args)? {
         check_count_is_unchanged(&service, data, &record)?;
+        // A slot is the set of ports of one cluster (`ports.rs`). Each partition takes one.
         let first_slot = record.assign_slots(&service.name, service.count);
         plans.push(plan_service(args, &service, data, first_slot)?);
     }
@@ -192,6 +199,9 @@ mod tests {
     }
 
     /// Plans the clusters, and creates their directories. Returns the first client port of each cluster.
+    ///
+    /// `directories` and `partitions` are written as on the command line: `a=. b=.` are two services in the current
+    /// directory, and `a=2` gives one of them two partitions. Each cluster has one node, and so takes three ports.
     fn start(data: &Path, directories: &str, partitions: &str) -> Result<Vec<u16>> {
         let mut ports = Vec::new();
         for service in plan(&args(directories, partitions), data)? {
@@ -216,6 +226,7 @@ mod tests {
         assert!(refusal("", "").contains("2 partitions of the service a"));
         assert!(refusal("a=. b=.", "2").contains("NAME=N"));
 
+        // Without its data, `a` may have another number of partitions. It then gets new ports, after those of `c`.
         fs::remove_dir_all(data.join("a")).unwrap();
         assert_eq!(start(data, "a=. b=.", ""), Ok(vec![7412, 7406]));
     }

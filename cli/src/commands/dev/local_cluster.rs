@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct LocalCluster<'a> {
     pub(super) plan: &'a ClusterPlan,
     compiler: CompilerProcess,
-    /// In the order of their starts.
+    /// The running nodes, in the order in which they were started.
     nodes: Vec<StartedNode>,
     /// The list that other tasks see. [`Self::publish_nodes`] updates it.
     published: watch::Sender<Vec<NodeAddresses>>,
@@ -151,6 +151,7 @@ impl<'a> LocalCluster<'a> {
         if is_kept { Some(node_directory(&self.plan.data, id)) } else { None }
     }
 
+    /// Returns true while a stopped node has not yet released its data directory.
     fn is_directory_locked(&self, id: u16) -> bool {
         let opened = FileDisk::open(node_directory(&self.plan.data, id));
         opened.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)

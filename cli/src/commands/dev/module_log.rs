@@ -1,7 +1,7 @@
 //! Prints the log lines and panics of the module for `quorate dev --watch`, each one once.
 //!
-//! Every node runs each command, and so logs the same lines. Only the node that has run the longest shows them. A query
-//! runs on a single node, so every node shows the lines of its own queries.
+//! Every node runs each command, and so logs the same lines. Only those of the longest-running node are shown. A
+//! query runs on a single node, so the lines of queries are shown from every node.
 
 use quorate_operator::module_log::NodeLog;
 

@@ -32,10 +32,13 @@ pub(super) fn node_config(plan: &ClusterPlan, id: u16) -> Config {
 
     // These origins have no port, because the development server of a web page can use any.
     config.http.origins = ["localhost", "127.0.0.1"].map(|host| format!("http://{host}")).into();
+    // Visitors are people who have not signed in. They may send public queries.
     config.http.visitors = true;
     // The limit is low because all nodes share the file descriptors of one process.
     config.http.visitor_streams_max = 256;
+    // Test users need no login provider.
     config.users.accepts_test_users = true;
+    // Version 1 of the session protocol is that of zio-raft's clients.
     config.gateway.accept_version_1 = true;
 
     let watches_rust = plan.watched_module().is_some_and(|module| !typescript::is_project(&module));
@@ -57,6 +60,7 @@ mod tests {
 
     #[test]
     fn ports_do_not_overlap() {
+        // The last case has the highest values that `--nodes` and `--client-port` allow.
         for (nodes, client_port) in [(1, 7400), (3, 7400), (9, 65477)] {
             let args = DevArgs { nodes, client_port, ..DevArgs::default() };
             let plan = ClusterPlan::alone(&args, "dev".to_owned(), Path::new("data"));

@@ -1,7 +1,8 @@
 //! Executes the orders that the user types while `quorate dev` runs. An order stops or starts one node.
 //!
 //! With a single cluster, an order names a node: `stop 1`, `stop leader`, `start 1`. With services, it names a cluster,
-//! and optionally a node other than 1: `stop billing`, `stop bank/2`, `start bank/2 3`.
+//! and then the node, which is 1 by default. So `stop billing` stops node 1 of that service, and `start bank/2 3`
+//! starts node 3 in partition 2 of the service `bank`.
 
 use futures::future::{join_all, select_all};
 use quorate_node::Node;
@@ -23,7 +24,7 @@ enum Verb {
 
 struct Order<'a> {
     verb: Verb,
-    /// The index of the cluster.
+    /// The index of the cluster in the list of all clusters.
     cluster: usize,
     /// The id of a node as the user has typed it, or `leader`.
     node: &'a str,
@@ -31,7 +32,7 @@ struct Order<'a> {
 
 /// Waits until the clusters are ready, and then executes orders. Returns when a signal arrives or a node fails.
 ///
-/// Neither of the two interrupts an order, so no node is left half started or half stopped.
+/// Neither a signal nor a failure interrupts an order, so no node is left half started or half stopped.
 pub(super) async fn execute_until_end(
     clusters: &mut [LocalCluster<'_>],
     input: &Input,
@@ -125,7 +126,7 @@ fn parse_id(text: &str, last_id: u16) -> Result<u16> {
     }
 }
 
-/// The default of `--endpoints` leads only to node 1.
+/// Prints the endpoint of a node that still runs. Without `--endpoints`, other commands would try only node 1.
 fn suggest_other_endpoint(cluster: &LocalCluster<'_>) {
     if let Some(other) = cluster.nodes().next() {
         let address = other.client_address();
@@ -140,7 +141,8 @@ async fn unless_ended<T>(
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let nodes: Vec<&Node> = clusters.iter().flat_map(LocalCluster::nodes).collect();
-    // `select_all` panics without futures, so it is created only if the branch below is enabled.
+    // `select_all` panics if all nodes are stopped. The async block delays that call until it is polled, which the
+    // condition of its branch prevents in that case.
     let any_failure = async { select_all(nodes.iter().map(|node| node.failed())).await };
     tokio::select! {
         biased;

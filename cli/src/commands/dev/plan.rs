@@ -29,7 +29,8 @@ impl ServicePlan {
 pub(super) struct ClusterPlan {
     /// The flags of the command, which are the same for all clusters.
     pub(super) args: DevArgs,
-    /// A cluster that runs alone has a place too, in case its module sends messages to itself.
+    /// The position in its service, such as `bank 2 of 4`. A cluster that runs alone has a place too, in case its
+    /// module sends messages to itself.
     pub(super) place: Place,
     pub(super) ports: Ports,
     /// The directory with the sources of the module.

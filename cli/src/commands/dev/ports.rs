@@ -9,8 +9,8 @@
 //! | 7406-7408 | admin   |
 //! | 7450-7452 | HTTP    |
 //!
-//! Further clusters follow in the same block of a hundred ports, whose upper half is for HTTP. When the lower half is
-//! full, the next block begins.
+//! Ports come in blocks of a hundred, whose upper half is for HTTP. Further clusters follow in both halves, so the
+//! second one has 7409-7417 and 7453-7455. When the lower half is full, the next block begins at 7500.
 
 use std::net::SocketAddr;
 
@@ -73,8 +73,8 @@ impl Ports {
         loopback(self.first_http)
     }
 
-    /// Returns the address at which a node itself listens for HTTP. The shared address has taken the port of node 1,
-    /// so the system chooses a free one for that node.
+    /// Returns the address at which a node itself listens for HTTP. [`Self::shared_http`] occupies the port that node 1
+    /// would have. So that node gets port 0, for which the system chooses a free one.
     pub(super) fn node_http(&self, id: u16) -> SocketAddr {
         if id == 1 { loopback(0) } else { loopback(self.first_http + (id - 1)) }
     }
@@ -103,6 +103,7 @@ mod tests {
             }
         }
         let highest = DevArgs { nodes: 1, client_port: 65477, ..DevArgs::default() };
+        // A block has 16 clusters of one node, so slot 16 would need a second block, above port 65535.
         assert!(Ports::of_slot(&highest, 16).is_err());
     }
 }

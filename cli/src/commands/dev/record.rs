@@ -1,4 +1,4 @@
-//! Remembers which services have run in a data directory, so that each keeps its ports from run to run.
+//! Remembers which services have run in a data directory of `quorate dev`, so that each keeps its ports.
 //!
 //! The nodes store each other's addresses, so the ports of a cluster with data must never change. Each partition has
 //! one *slot* of ports (`ports.rs`). The services take their slots in the order of this record, which only grows.
@@ -70,7 +70,8 @@ impl ServiceRecord {
 
     /// Returns the first of the `count` slots of a service. A new service gets the slots after all others.
     ///
-    /// So does a known service with a different count. Its old entry stays, so that later services keep their ports.
+    /// If the number of partitions has changed, the service counts as new. Its old entry is renamed instead of removed,
+    /// so that the services after it keep their slots.
     pub(super) fn assign_slots(&mut self, name: &str, count: u32) -> u32 {
         let mut first_slot = 0;
         for service in &mut self.services {
@@ -97,6 +98,7 @@ mod tests {
         let file = data.path().join(FILE_NAME);
         fs::write(&file, r#"[["a",2],["b",1]]"#).unwrap();
         let mut record = ServiceRecord::read(data.path()).unwrap();
+        // The service a has the slots 0 and 1, and b has slot 2. With four partitions, a moves behind b.
         assert_eq!(record.assign_slots("b", 1), 2);
         assert_eq!(record.assign_slots("a", 4), 3);
         record.write(data.path()).unwrap();

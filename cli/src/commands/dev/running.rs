@@ -12,7 +12,7 @@ pub(super) struct NodeAddresses {
     pub(super) admin: SocketAddr,
 }
 
-/// The running nodes, in the order of their starts. The list is empty until the cluster is ready for the first time.
+/// The running nodes, oldest first. The list is empty until the cluster is ready for the first time.
 #[derive(Clone)]
 pub(super) struct RunningNodes(watch::Receiver<Vec<NodeAddresses>>);
 

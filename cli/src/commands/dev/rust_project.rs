@@ -25,9 +25,9 @@ use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::check_rules;
 use crate::module_file::{read_module, schema};
 
-/// The name of the admission rule that limits the size of functions, which a quick build can exceed.
+/// The error code with which a node rejects a module whose functions are too large.
 const LIMIT_RULE: &str = "module-limit";
-/// The trait that payload types need for the schema. Only rustc's own words say which trait an error is about.
+/// The trait that payload types need for the schema. Only rustc's message says which trait an error is about.
 const SCHEMA_TRAIT: &str = "JsonSchema";
 
 /// The table `[package.metadata.quorate]` of `Cargo.toml`.
@@ -49,7 +49,7 @@ pub(super) struct RustProject {
     /// The usual files of the crate, of its workspace, and of the crates that it depends on by path.
     declared: Vec<PathBuf>,
     /// The files that the last successful build read, such as those of `include_str!`.
-    compiled: Vec<PathBuf>,
+    read_by_compiler: Vec<PathBuf>,
 }
 
 /// The result of one run of cargo.
@@ -72,13 +72,19 @@ impl RustProject {
         // Fails at once if the directory has no crate.
         args.manifest()?;
         let declared = crate_files(&args.dir.canonicalize().unwrap_or_default());
-        Ok(Self { args, engine: Arc::new(engine), is_colored, declared, compiled: Vec::new() })
+        let engine = Arc::new(engine);
+        Ok(Self { args, engine, is_colored, declared, read_by_compiler: Vec::new() })
     }
 
     pub(super) fn sources(&self) -> Sources {
-        Sources { paths: [&self.declared[..], &self.compiled].concat(), extensions: &["rs"] }
+        let paths = [&self.declared[..], &self.read_by_compiler].concat();
+        Sources { paths, extensions: &["rs"] }
     }
 
+    /// Compiles and checks the module, and updates the list of files to watch.
+    ///
+    /// A quick build with few optimisations comes first. If its functions are too large for a node, a release build
+    /// replaces it.
     pub(super) async fn build(&mut self) -> Result<Build> {
         let args = self.args.clone();
         let module = blocking(move || ModuleCrate::open(&args)).await?;
@@ -86,11 +92,10 @@ impl RustProject {
         let settings = read_settings(&module)?;
 
         let mut compiled = self.compile(&module, Profile::Quick).await?;
-        self.compiled = files_read_for(&compiled.file);
-        self.compiled.retain(|path| !path.starts_with(module.target()));
+        self.read_by_compiler = files_read_for(&compiled.file);
+        self.read_by_compiler.retain(|path| !path.starts_with(module.target()));
         let mut code = read_module(&compiled.file)?;
-        let verdict = self.engine.check(&code, &ModuleLimits::default());
-        if verdict.is_err_and(|rejection| rejection.code == LIMIT_RULE) {
+        if self.exceeds_limit(&code) {
             eprintln!(
                 "the quick build exceeds a limit for modules; building with all optimisations"
             );
@@ -111,6 +116,11 @@ impl RustProject {
             clients: settings.clients.iter().map(|client| directory.join(client)).collect(),
             worker: settings.worker.map(|worker| directory.join(worker)),
         })
+    }
+
+    fn exceeds_limit(&self, code: &[u8]) -> bool {
+        let verdict = self.engine.check(code, &ModuleLimits::default());
+        verdict.is_err_and(|rejection| rejection.code == LIMIT_RULE)
     }
 
     /// Runs the module to get its schema, and returns the module with that schema.
@@ -156,7 +166,11 @@ impl RustProject {
                     run.has_other_error |= is_error && !text.contains(SCHEMA_TRAIT);
                     let _ = io::stderr().write_all(text.as_bytes());
                 }
-                Ok(message) => run.file = module.compiled_file(message).or(run.file),
+                Ok(message) => {
+                    if let Some(file) = module.compiled_file(message) {
+                        run.file = Some(file);
+                    }
+                }
                 Err(_) => {}
             }
         }

@@ -1,8 +1,8 @@
 //! `quorate dev --seed`: fills new data with the commands of a file.
 //!
 //! The seed is applied once, even across restarts. A marker directory records that it is still due. The marker is
-//! created together with new data, and deleted after the last command. It also holds the journal of the import, so an
-//! interrupted seed continues where it has stopped.
+//! created together with new data, and deleted after the last command. It also holds the journal, which records the
+//! progress of the import. So an interrupted seed continues where it has stopped.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -35,6 +35,7 @@ impl<'a> Seed<'a> {
         Ok(seed)
     }
 
+    /// Makes the seed due. `--watch` also calls this, after it has deleted the data.
     pub(super) fn mark_data_as_new(&self) -> Result<()> {
         if self.file.is_none() {
             return Ok(());
@@ -69,7 +70,7 @@ impl<'a> Seed<'a> {
 
 /// Fails unless this is a regular file with JSON in each line.
 fn check_file(file: &Path) -> Result<()> {
-    // Standard input has the orders for the nodes, and a pipe cannot be read a second time.
+    // Standard input is taken by orders such as `stop 1`, and a pipe cannot be read a second time.
     if !file.is_file() {
         let text = format!("--seed needs a file, and {} is not one", file.display());
         return Err(CliError::input(text));

@@ -2,10 +2,13 @@
 //!
 //! The tasks are futures in one `select!`, so the first that ends also ends the others:
 //!
-//! - the user's orders, which end with a signal or with the failure of a node;
-//! - the watch loop of each service, or without `--watch` only the seed;
-//! - the archive and the worker of each cluster;
-//! - the relay, which carries messages between the clusters.
+//! - One executes the *orders* that the user types, such as `stop 1`. It ends at a signal, or when a node fails.
+//! - With `--watch`, each service has a *watch loop*, which builds and deploys its project whenever a file is saved.
+//! - Each cluster has a *history*, which is a backup archive, and a *worker*, which does the module's jobs.
+//! - The *relay* carries messages between the clusters.
+//!
+//! The *seed* is the file of `--seed`, whose commands fill new data. A [`LocalCluster`] owns the nodes of a cluster,
+//! while a [`Target`] reaches them as a client would.
 
 use std::future::pending;
 use std::path::Path;
@@ -81,7 +84,7 @@ impl DevRun<'_> {
         for cluster in clusters.iter_mut() {
             Box::pin(start(cluster)).await?;
         }
-        let targets = self.announce(clusters)?;
+        let targets = self.announce_clusters(clusters)?;
         let services = group_by_service(&targets);
         let input = Input::open(self.args.runs_services());
         let group = WatchGroup::new(self.args, self.options, &input, &seed, services.len());
@@ -92,16 +95,17 @@ impl DevRun<'_> {
             }
         }
 
-        let histories = targets
+        let recorders = targets
             .iter()
             .map(|target| Box::pin(target.history.record(&target.running, &target.cluster)));
         let running_workers = workers.iter_mut().map(|worker| Box::pin(worker.keep_running()));
         let result = tokio::select! {
-            // Ctrl-C also ends the compiler. The signal is looked at first, so that this is not reported as an error.
+            // Ctrl-C also kills a running compiler, and its watch loop then fails. Poll the signal first, so that this
+            // failure is not reported.
             biased;
             result = orders::execute_until_end(clusters, &input, signals, self.options) => result,
             result = Box::pin(provide_modules(projects, &services, &group)) => result,
-            Err(error) = try_join_all(histories) => Err(error),
+            Err(error) = try_join_all(recorders) => Err(error),
             Err(error) = try_join_all(running_workers) => Err(error),
             result = Box::pin(relay_messages(&targets, &group)) => result,
         };
@@ -110,18 +114,19 @@ impl DevRun<'_> {
         result
     }
 
-    /// Returns the directory of the first cluster, which also has the keys and the marker of the seed.
+    /// Returns the directory of the first cluster. It also has the keys of `--secure`, and the progress of the seed.
     fn first_data_directory(&self) -> &Path {
         &self.services[0].partitions[0].data
     }
 
-    /// Tells the user how to reach the started clusters, and returns the same access for this command's own tasks.
-    fn announce<'c>(&self, clusters: &[LocalCluster<'c>]) -> Result<Vec<Target<'c>>> {
-        let mut operator = None;
+    /// Prints the identity and the data directory, and writes the file of services. Returns a target for each cluster,
+    /// with the same identity that the user gets.
+    fn announce_clusters<'c>(&self, clusters: &[LocalCluster<'c>]) -> Result<Vec<Target<'c>>> {
+        let mut identity_directory = None;
         if self.args.secure {
             let directory = keys::operator_identity(self.first_data_directory());
             print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
-            operator = Some(directory);
+            identity_directory = Some(directory);
         }
         // Scripts read the addresses from standard output, so remarks go to standard error.
         match &self.args.data_dir {
@@ -132,7 +137,7 @@ impl DevRun<'_> {
                 );
             }
         }
-        let identity = Identities::default().read(operator.as_deref())?;
+        let identity = Identities::default().read(identity_directory.as_deref())?;
         if let Some(path) = self.services_path {
             let listings: Vec<_> = self.services.iter().map(ServicePlan::listing).collect();
             services_file::write(path, &listings)?;
@@ -151,7 +156,7 @@ async fn start(cluster: &mut LocalCluster<'_>) -> Result<()> {
     cluster.start_all().await?;
     http_port::listen(plan.ports.shared_http(), cluster.running()).await?;
     print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
-    // The client endpoints of services are in the file of services.
+    // With services, the user finds the client endpoints in the file of services instead.
     if !plan.args.runs_services() {
         for node in cluster.nodes() {
             print(&format!("client tcp://{}", node.client_address()))?;
@@ -168,7 +173,8 @@ fn group_by_service<'a>(targets: &'a [Target<'a>]) -> Vec<RunningService<'a>> {
         .collect()
 }
 
-/// Runs the watch loops. Without projects, the only cluster keeps the module that it has. Returns only with an error.
+/// Runs the watch loop of each project. Without `--watch`, there are no projects and only one cluster, which keeps its
+/// module. Returns only with an error.
 async fn provide_modules(
     projects: Vec<Project>,
     services: &[RunningService<'_>],
@@ -186,18 +192,18 @@ async fn provide_modules(
     Ok(())
 }
 
-/// Applies the seed to the only cluster, and prints `ready`.
+/// Waits until the only cluster runs and has a history. Then applies the seed, and prints `ready`.
 async fn prepare_without_watch(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Result<()> {
     let target = &targets[0];
     target.running.wait_for_any().await;
     target.history.wait_for_first_snapshot().await;
-    name_active_module(target).await?;
+    print_active_module(target).await?;
     group.seed.apply(&partitions_of(targets), group.options).await?;
     group.input.announce_ready(group.options)
 }
 
 /// Says which module is active. With data from an earlier run, that need not be the one of `--module`.
-async fn name_active_module(target: &Target<'_>) -> Result<()> {
+async fn print_active_module(target: &Target<'_>) -> Result<()> {
     let admin = target.running.oldest().await.admin.to_string();
     let node = target.cluster.node(&admin, target.cluster.deadline());
     let overview =
@@ -219,7 +225,7 @@ async fn name_active_module(target: &Target<'_>) -> Result<()> {
 /// Waits until a relay is needed, and then carries messages until the future is dropped.
 async fn relay_messages(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Result<()> {
     group.wait_until_relay_is_needed().await;
-    // The relay needs the place of every cluster, even of one that runs alone.
+    // The relay needs the place (service and partition) of every cluster, even of one that runs alone.
     let clusters =
         targets.iter().map(|target| target.cluster.clone().with_place(target.plan.place.clone()));
     let relay = Relay::new(clusters.collect())?;

@@ -1,4 +1,5 @@
-//! Notices saved files. It polls, which works on every file system, and whichever way an editor saves.
+//! Notices saved files, for `quorate dev --watch`. It polls, which works on every file system, and whichever way an
+//! editor saves.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a change after which an editor has finished saving.
 const QUIET_TIME: Duration = Duration::from_millis(40);
-/// The clock of file systems is behind by up to this time.
+/// The timestamps of a file system can be behind the system clock by up to this time.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
 
 /// The files of a project.
@@ -31,6 +32,7 @@ pub(super) struct SourceState {
     time: SystemTime,
 }
 
+/// The metadata that shows whether a file was saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -57,6 +59,7 @@ impl Sources {
         state
     }
 
+    /// Adds the stamp of a file to `files`, or the stamps of all source files below a directory.
     fn add(&self, path: &Path, files: &mut BTreeMap<PathBuf, Stamp>) {
         let Ok(metadata) = fs::metadata(path) else { return };
         if !metadata.is_dir() {
@@ -70,7 +73,7 @@ impl Sources {
                 .extensions
                 .iter()
                 .any(|extension| path.extension() == Some(extension.as_ref()));
-            // This is false for a link, which could lead in a circle.
+            // A symbolic link does not count as a directory here, because following it could lead in a circle.
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             let is_skipped = name.as_encoded_bytes().starts_with(b".")
                 || ["target", "node_modules"].iter().any(|skipped| name == *skipped);
@@ -94,8 +97,8 @@ impl Sources {
         }
     }
 
-    /// Returns the state for the next build, once the files are at rest. `before` is that of the last
-    /// build.
+    /// Returns the state for the next build, once the files have stopped changing. `before` is the state of the
+    /// last build.
     pub(super) async fn settle(&self, before: &SourceState) -> SourceState {
         let mut state = self.state();
         loop {
@@ -105,20 +108,26 @@ impl Sources {
             }
             state = self.state();
         }
-        // A renamed file keeps its old time, and the compiler would take it for unchanged.
-        for (path, stamp) in state.saved_since(before) {
-            if stamp.modified < before.time {
-                let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
-            }
-        }
+        state.touch_renamed_files(before);
         self.state()
     }
 }
 
 impl SourceState {
+    /// An editor may save by renaming an older file. That file keeps its modification time, so the compiler would treat
+    /// it as unchanged. This sets the time of such files to now.
+    fn touch_renamed_files(&self, before: &Self) {
+        for (path, stamp) in self.saved_since(before) {
+            if stamp.modified < before.time {
+                let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+            }
+        }
+    }
+
     fn saved_since(&self, before: &Self) -> impl Iterator<Item = (&PathBuf, &Stamp)> {
         self.files.iter().filter(move |(path, stamp)| match before.files.get(*path) {
             Some(known) => known != *stamp,
+            // Either the file is new, or it was not watched before. Its time tells these cases apart.
             None => stamp.changed + CLOCK_TICK >= before.time,
         })
     }
@@ -140,6 +149,7 @@ mod tests {
         old.expect("a time");
 
         let mut state = sources.state();
+        // Temporary files of Vim (also 4913) and Emacs, and a generated client.
         for name in [".lib.rs.swp", "lib.rs~", ".#lib.rs", "4913", "client.ts"] {
             write(name, "");
         }

@@ -16,6 +16,7 @@ pub(super) struct Target<'a> {
     pub(super) running: RunningNodes,
     /// Reaches the nodes through their ports, as any other command would.
     pub(super) cluster: Cluster,
+    /// The backup archive of the cluster.
     pub(super) history: History,
 }
 
@@ -29,8 +30,8 @@ impl<'a> Target<'a> {
         let plan = local.plan;
         let endpoints = plan.addresses().endpoint_list();
         let mut cluster = Cluster::new(endpoints, options.timeout).with_identity(identity);
-        // Calls check the place only if a file of services lists it. A cluster that runs alone may have stored
-        // a different name, from a run in another directory.
+        // Calls check the place (the service and partition) only if a file of services lists it. A cluster that runs
+        // alone may have stored a different name, from a run in another directory.
         if plan.args.runs_services() {
             cluster = cluster.with_place(plan.place.clone());
         }

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::module_file::admission::check_rules;
 use crate::typescript::{BuildScript, no_module, node_error};
 
-/// The tests are watched because the build checks their types too. `npm install` writes the last file.
+/// The tests are watched because the build checks their types too. `npm install` writes `.package-lock.json`.
 const WATCHED: [&str; 6] =
     ["package.json", "tsconfig.json", "src", "sdk", "tests", "node_modules/.package-lock.json"];
 

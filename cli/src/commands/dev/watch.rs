@@ -1,9 +1,10 @@
 //! The loop of `quorate dev --watch`. Each service has its own.
 //!
 //! One round builds the project, deploys the module, and waits for a saved file. A successful deployment also updates
-//! the generated clients, the worker and the seed. If a file is saved during the build, that build is dropped and a new
-//! round begins. If the build or the deployment fails, the error is reported and the previous module keeps running.
-//! Only a closed output ends the loop.
+//! the generated clients and the worker (the program that does the module's jobs), and applies the commands of `--seed`
+//! to new data. If a file is saved during the build, that build is dropped and a new round begins. If the build or the
+//! deployment fails, the error is reported and the previous module keeps running. The loop ends only if standard output
+//! is closed.
 
 use futures::future::try_join_all;
 use quorate_operator::deployment::{DeployedModule, check_partitionable, is_caused_by_data};
@@ -35,6 +36,7 @@ pub(super) struct RunningService<'a> {
 struct WatchLoop<'a> {
     project: Project,
     service: &'a RunningService<'a>,
+    /// The state that the loops of all services share.
     group: &'a WatchGroup<'a>,
     /// Begins each line of output about this service. Empty if there is no other service.
     prefix: String,
@@ -73,7 +75,8 @@ impl WatchLoop<'_> {
             let started_at = Instant::now();
             let built = self.project.build().await;
             let sources = self.project.sources();
-            // An outdated build is not deployed, because it could run half of a new migration.
+            // If a file was saved during the build, the module may contain only half of an edit. It is not deployed,
+            // because it could run an unfinished migration.
             if !sources.have_changed(&self.built_sources) {
                 match built {
                     Ok(build) => Box::pin(self.deploy(&build, started_at)).await?,
@@ -123,11 +126,13 @@ impl WatchLoop<'_> {
         };
         self.finish_deployment(build, &deployed, started_at).await?;
         if has_messages {
+            // The module sends or receives messages between clusters, so the relay that carries them must run.
             self.group.note_messages();
         }
         Ok(())
     }
 
+    /// Asks the user whether to delete the data that has caused `error`. Saving a file withdraws the question.
     async fn decide_about_data(&self, error: CliError) -> Decision {
         let sources = self.project.sources();
         let file_saved = sources.wait_for_change(&self.built_sources);

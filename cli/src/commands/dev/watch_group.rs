@@ -1,7 +1,8 @@
 //! The state that the watch loops of all services share.
 //!
 //! A new cluster runs a built-in module until its project has been deployed for the first time. Two things wait until
-//! that has happened in every service: the line `ready`, and the relay. The relay also waits for a module with messages.
+//! that has happened in every service: the line `ready`, and the relay. The relay carries messages between clusters, so
+//! it also waits for a module that sends or receives any.
 
 use std::cell::Cell;
 

@@ -56,7 +56,7 @@ impl WorkerFiles {
 pub(super) struct WorkerProgram(watch::Sender<Option<WorkerFiles>>);
 
 impl WorkerProgram {
-    /// Restarts the workers if `build` names different files from the last build.
+    /// Restarts the workers if the files that `build` names differ from those of the last build.
     pub(super) fn update(&self, build: &Build) {
         let files =
             build.worker.clone().map(|main| WorkerFiles { main, clients: build.clients.clone() });

@@ -1,4 +1,4 @@
-//! Checks of this machine. They change and download nothing.
+//! The checks that `quorate doctor` makes of this machine. They change and download nothing.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -10,7 +10,7 @@ use quorate_node::config::Config;
 use quorate_toolchain::{GuestToolchain, TARGET, cache_dir, process};
 use rustix::process::{Resource, getrlimit};
 
-use super::Check;
+use super::{Check, CheckState};
 use crate::local_node::errors::ENGINE_HINT;
 use crate::typescript::{NODE, NODE_VERSION_MIN};
 
@@ -18,17 +18,21 @@ use crate::typescript::{NODE, NODE_VERSION_MIN};
 const OPEN_FILES_WANTED: u64 = 10_128;
 /// With fewer file descriptors, a node can hardly serve any client.
 const OPEN_FILES_MIN: u64 = 256;
-/// A node refuses commands at about this free space.
+/// A node refuses commands at about this free space: 128 MiB.
 const DISK_BYTES_MIN: u64 = 128 << 20;
+/// Less than 2 GiB gets a warning.
 const DISK_BYTES_WANTED: u64 = 2 << 30;
 
 pub(super) fn run_local(data_dir: &Path) -> Vec<Check> {
-    let mut checks = vec![check_engine(), check_open_files(), check_disk(data_dir), check_cargo()];
+    let mut checks = vec![check_engine(), check_open_files(), check_disk(data_dir)];
+    let cargo = check_cargo();
+    let has_cargo = cargo.state == CheckState::Ok;
+    checks.push(cargo);
     // Somebody without Rust needs one warning, and not three.
-    if checks.last().is_some_and(|cargo| cargo.hint.is_none()) {
+    if has_cargo {
         checks.extend([check_wasm_target(), check_linker()]);
     }
-    checks.extend([check_node(), check_cache()]);
+    checks.extend([check_node_js(), check_cache()]);
     let listen = Config::default().listen;
     checks.extend([
         check_port("port for clients", listen.client.0),
@@ -133,7 +137,7 @@ fn check_linker() -> Check {
     }
 }
 
-fn check_node() -> Check {
+fn check_node_js() -> Check {
     let name = "node.js";
     let major = |version: &str| version.strip_prefix('v')?.split('.').next()?.parse::<u32>().ok();
     let problem = match process::read(Command::new(NODE).arg("--version")) {
@@ -147,6 +151,7 @@ fn check_node() -> Check {
     Check::warn(name, format!("{problem}; cannot build modules in TypeScript"), hint)
 }
 
+/// Checks the directory into which compilers for modules are downloaded.
 fn check_cache() -> Check {
     let name = "cache folder";
     let dir = match cache_dir() {
@@ -179,7 +184,6 @@ fn check_port(name: &'static str, address: SocketAddr) -> Check {
 
 #[cfg(test)]
 mod tests {
-    use super::super::CheckState;
     use super::*;
 
     #[test]

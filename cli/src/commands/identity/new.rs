@@ -1,7 +1,11 @@
 //! `quorate identity new`: generates the directory of a new cluster, with the first operator and all nodes.
 //!
-//! There are three kinds of cluster: nodes with fixed ids, seats (`--seats`), and seats as pods of a Helm release
-//! (`--kubernetes`). A node whose host is named with `--node` also gets a configuration file.
+//! There are three kinds of cluster:
+//!
+//! - By default, each `--node` has a fixed id, and gets an identity and a configuration file.
+//! - With `--seats`, the identities belong to *seats*: numbered positions in the cluster. A node that has lost its data
+//!   gets a new id, but keeps its seat. Only a seat whose host is named with `--node` gets a configuration file.
+//! - With `--kubernetes`, the seats are the pods of a Helm release.
 
 use std::path::{Path, PathBuf};
 
@@ -26,6 +30,8 @@ Examples:
   quorate identity new orders --kubernetes orders.shop --seats 5";
 
 const CLUSTER_NAME_BYTES_MAX: usize = 64;
+/// The Helm chart runs at least this many pods.
+const PODS_MIN: u64 = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct NewIdentityArgs {
@@ -85,16 +91,17 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
         return Err(CliError::input(text).hint(hint));
     };
     if let Some(release) = &args.kubernetes {
+        // `--kubernetes` requires `--seats`, so the 0 is never used.
         return run_for_kubernetes(&path, release, args.seats.unwrap_or(0), options);
     }
 
     let nodes = number_nodes(args)?;
     let cluster = ClusterFolder::create(&path)?;
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
-    let members = members_config(args, &nodes);
+    let config_end = shared_config(args, &nodes);
     match args.seats {
-        Some(seats) => add_seats(&cluster, name, seats, &nodes, &members)?,
-        None => add_nodes(&cluster, name, &nodes, &members)?,
+        Some(seats) => add_seats(&cluster, name, seats, &nodes, &config_end)?,
+        None => add_nodes(&cluster, name, &nodes, &config_end)?,
     }
 
     let endpoints: Vec<String> =
@@ -138,8 +145,9 @@ fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
     Ok(nodes)
 }
 
-/// Returns the end of the configuration file, which is the same for all nodes.
-fn members_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
+/// Returns the end of the configuration file, which is the same for all nodes: the rest of the table `[cluster]`, the
+/// Raft addresses of the nodes, and the first module.
+fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
     let form = if args.forms_on_command() {
         "# Without data, the node waits for `quorate cluster form`.\nform = false\n"
     } else {
@@ -156,30 +164,31 @@ fn members_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
     )
 }
 
+/// Writes the identity and the configuration of each node. `config_end` is the text from [`shared_config`].
 fn add_nodes(
     cluster: &ClusterFolder,
     cluster_name: &str,
     nodes: &[Node<'_>],
-    members: &str,
+    config_end: &str,
 ) -> Result<()> {
     for node in nodes {
-        let config = node_config(node.host, cluster_name, NodeNumber::Id(node.id), members);
+        let config = node_config(node.host, cluster_name, NodeNumber::Id(node.id), config_end);
         cluster.add_node(node.id, &node.host.to_string(), Some(&config))?;
     }
     Ok(())
 }
 
-/// A seat without a host in `nodes` gets only an identity.
+/// Like [`add_nodes`], for the seats 1 to `seats`. A seat without a host in `nodes` gets only an identity.
 fn add_seats(
     cluster: &ClusterFolder,
     cluster_name: &str,
     seats: u64,
     nodes: &[Node<'_>],
-    members: &str,
+    config_end: &str,
 ) -> Result<()> {
     for seat in 1..=seats {
         if let Some(node) = nodes.iter().find(|node| node.id == seat) {
-            let config = node_config(node.host, cluster_name, NodeNumber::Seat(seat), members);
+            let config = node_config(node.host, cluster_name, NodeNumber::Seat(seat), config_end);
             cluster.add_seat(seat, &[node.host.to_string()], Some(&config))?;
         } else {
             cluster.add_seat(seat, &[], None)?;
@@ -198,6 +207,7 @@ fn next_steps(
     let directory = args.directory.display();
     let identity = identity.display();
     let kind = if args.seats.is_some() { "seat" } else { "node" };
+    // With `--seats` alone, `nodes` is empty: no host is known, and no configuration was written.
     let first = nodes.first().map_or(1, |node| node.id);
     let config = if nodes.is_empty() { "" } else { " and the configuration" };
     let endpoints =
@@ -214,7 +224,7 @@ fn next_steps(
 
 /// Generates seats without configuration files, because the Helm chart has those.
 fn run_for_kubernetes(path: &Path, release: &Release, seats: u64, options: &GlobalArgs) -> Result {
-    if seats < 3 {
+    if seats < PODS_MIN {
         return Err(CliError::input("the chart runs 3 or 5 pods, and each needs a seat")
             .hint("use --seats 5"));
     }

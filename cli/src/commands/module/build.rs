@@ -1,10 +1,12 @@
 //! `quorate module build`: compiles a module, and checks it as a node does.
 //!
-//! Only an admitted module is copied to `target/NAME.wasm`.
+//! That check is called *admission*. Only an admitted module is copied to `target/NAME.wasm`.
 //!
-//! A crate is compiled twice. Only the second build has the feature `schema` of quorate-guest, with which it can
-//! return the schema of its payloads. That schema is appended to the first build as a custom section, so the deployed
-//! module does not carry the code that generates it. If only the second build fails, the module has no schema.
+//! A crate is compiled twice. The first build is the module to deploy. The second one has the feature `schema` of
+//! quorate-guest, and runs only to return the schema of the payloads. That schema is appended to the first build as a
+//! custom section. So the deployed module has its schema, but not the code that generates it.
+//!
+//! If only the second build fails, the module has no schema.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -53,13 +55,14 @@ fn build_rust(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let compiled = compile(&module, None)?;
     let mut code = read_module(&compiled)?;
     let engine = engine()?;
-    // This takes milliseconds, and may spare the user the second build.
+    // This part of the admission takes milliseconds, and may spare the user the second build.
     check_rules(&engine, &compiled, &code)?;
     library::warn_if_outdated(&code);
     if let Some(feature) = module.schema_feature() {
         match compile(&module, Some(&feature)) {
-            Ok(described) => {
-                let schema = schema::ask_module(&engine, &described, &read_module(&described)?)?;
+            Ok(second_file) => {
+                let second_code = read_module(&second_file)?;
+                let schema = schema::ask_module(&engine, &second_file, &second_code)?;
                 code = schema::append(&compiled, &code, &schema)?;
             }
             Err(error) if error.slug() == Slug::BuildFailed => eprintln!("{NO_SCHEMA}"),

@@ -80,7 +80,8 @@ impl From<DeployMode> for Mode {
 }
 
 impl ModuleDeployArgs {
-    /// Returns the error with which a dry run ends. With only `--plan`, different answers are not an error.
+    /// Returns the error with which a dry run ends. With only the deprecated `--plan`, different answers are not an
+    /// error.
     fn problem_of(&self, report: &DryRunReport) -> Option<CliError> {
         let problem = dry_run_problem(report)?;
         let is_tolerated = !self.dry_run && problem.slug() == Slug::ModuleAnswersDiffer;

@@ -29,16 +29,7 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
     if let Some(migration) = &report.migration {
         add_migration(migration, &mut fields);
     }
-    match (&report.migration, &report.data_check) {
-        // A failed migration leaves no data to check.
-        (Some(migration), _) if migration.outcome != MigrationOutcome::Success => {}
-        (_, Some(check)) => add_data_check(check, &mut fields),
-        (Some(_), None) => {
-            let text = "not checked, because the module does not export quorate_check_data";
-            fields.push(("values", text.to_owned()));
-        }
-        (None, None) => {}
-    }
+    add_values(report, &mut fields);
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);
     }
@@ -75,9 +66,26 @@ fn add_migration(migration: &MigrationReport, fields: &mut Fields) {
     ]);
 }
 
+/// Says whether the new module can read the stored values.
+fn add_values(report: &DryRunReport, fields: &mut Fields) {
+    let migration = report.migration.as_ref();
+    // A failed migration leaves no data to check.
+    if migration.is_some_and(|migration| migration.outcome != MigrationOutcome::Success) {
+        return;
+    }
+    if let Some(check) = &report.data_check {
+        add_data_check(check, fields);
+    } else if migration.is_some() {
+        let text = "not checked, because the module does not export quorate_check_data";
+        fields.push(("values", text.to_owned()));
+    }
+}
+
+/// `changes` are the data that the new module would lose or reinterpret. `unlisted` are the stored collections that it
+/// does not declare.
 fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
-    // If there are changes, the error is only their summary.
+    // If there are changes, the error only sums them up. It is left out, because they are listed below.
     let result = match error {
         Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
@@ -96,16 +104,40 @@ fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     }
 }
 
-/// The leader replays the log since its last flush, and also repeats some earlier commands and queries. A pair such
-/// as `9000 -> 8000` has the figure of the active module, and then that of the new one.
+/// Adds the comparison of the active module (`was`) with the new one (`would`). In a pair such as `9000 -> 8000`, the
+/// active module comes first.
+///
+/// The leader *replays* the log entries since it last flushed its data to disk. It also *repeats* some earlier
+/// commands, and recent queries, on the newest data.
 fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
-    let ReplayReport { from, to, entries, commands, repeated, queries, differing, .. } = replay;
-    let is_empty = commands + repeated + queries + differing == 0;
-    if is_empty && replay.diverged_at.is_none() {
+    let ReplayReport { commands, repeated, queries, differing, .. } = replay;
+    let has_no_calls =
+        [commands, repeated, queries, differing].into_iter().all(|count| *count == 0);
+    if has_no_calls && replay.diverged_at.is_none() {
         let text = "NOTHING was compared, because there were no recent commands or queries";
         fields.push(("answers", text.to_owned()));
         return;
     }
+    add_replayed_entries(replay, fields);
+    fields.push(("repeated", format!("{repeated} earlier commands, {queries} queries")));
+    fields.push(("answers", format!("{differing} differ")));
+    add_differences(&replay.differences, *differing, fields);
+    // An extended answer differs only in that it has new fields.
+    if replay.extended > 0 {
+        let text = format!("in {} answers, which is not an error", replay.extended);
+        fields.push(("new fields", text));
+        add_differences(&replay.extensions, replay.extended, fields);
+    }
+    fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
+    if replay.traps_was + replay.traps_would > 0 {
+        fields.push(("traps", format!("{} -> {}", replay.traps_was, replay.traps_would)));
+    }
+}
+
+/// Says which entries were replayed, and whether the active module has reproduced the leader's data from them. If it
+/// has not, the module or the node is not deterministic.
+fn add_replayed_entries(replay: &ReplayReport, fields: &mut Fields) {
+    let ReplayReport { from, to, entries, commands, .. } = replay;
     let replayed = match entries {
         0 => "no commands since the last flush".to_owned(),
         _ => format!("{commands} commands since the last flush, entries {from} to {to}"),
@@ -121,21 +153,10 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
         };
         fields.push(("reproduced", reproduced));
     }
-    fields.push(("repeated", format!("{repeated} earlier commands, {queries} queries")));
-    fields.push(("answers", format!("{differing} differ")));
-    add_differences(&replay.differences, *differing, fields);
-    if replay.extended > 0 {
-        fields
-            .push(("new fields", format!("in {} answers, which is not an error", replay.extended)));
-        add_differences(&replay.extensions, replay.extended, fields);
-    }
-    fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
-    if replay.traps_was + replay.traps_would > 0 {
-        fields.push(("traps", format!("{} -> {}", replay.traps_was, replay.traps_would)));
-    }
 }
 
-/// Adds the examples that the leader has sent, and says how many of the `count` differences they leave out.
+/// Adds the examples that the leader has sent, and says how many of the `count` differences they leave out. `to` names
+/// the command or query.
 fn add_differences(shown: &[AnswerDifference], count: u64, fields: &mut Fields) {
     for AnswerDifference { to, was, would } in shown {
         fields.push(("", format!("{to}: {was} -> {would}")));

@@ -1,5 +1,5 @@
-//! `quorate module inspect`: shows the manifest, memory, exports and imports of a module. The
-//! module need not be admissible.
+//! `quorate module inspect`: shows the manifest, memory, exports and imports of a module. This also
+//! works for a module that a node would reject.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -43,10 +43,11 @@ struct InspectionOutput {
     memory_bytes: u64,
     memory_bytes_max: Option<u64>,
     stack_bytes: Option<u32>,
+    /// The size of all data segments.
     data_bytes: u64,
     exports: Vec<ItemOutput>,
     imports: Vec<ItemOutput>,
-    /// Unchanged, if it is JSON.
+    /// The manifest exactly as the module has it. Null if it is missing, or is not JSON.
     manifest: Option<Box<RawValue>>,
 }
 
@@ -71,7 +72,7 @@ pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
         .map_err(|why| rejected(why.code, format!("{path}: {}", why.detail)))?;
     let engine = Engine::new(Config::default())
         .map_err(|fault| CliError::host(format!("cannot check the module: {fault}")))?;
-    let (manifest, rejected) = match engine.check(&code, &ModuleLimits::default()) {
+    let (manifest, rejection) = match engine.check(&code, &ModuleLimits::default()) {
         Ok(manifest) => (Some(manifest), None),
         Err(ModuleRejection { code, detail }) => {
             (None, Some(RejectionOutput { rule: code, reason: detail }))
@@ -84,7 +85,7 @@ pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
         path,
         bytes: code.len(),
         sha256: hash_of(&code).to_string(),
-        rejected,
+        rejected: rejection,
         functions: inspection.functions,
         memory_bytes: inspection.memory_bytes,
         memory_bytes_max: inspection.memory_bytes_max,
@@ -98,6 +99,7 @@ pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
 }
 
 impl InspectionOutput {
+    /// `manifest` is `None` for a rejected module. `quickjs` is the version of the interpreter in a TypeScript module.
     fn text(&self, manifest: Option<&Manifest>, quickjs: Option<String>) -> String {
         let mut text = format!("{}\n", self.path);
         let mut line = |label: &str, value: String| {

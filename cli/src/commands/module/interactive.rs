@@ -23,11 +23,10 @@ use crate::module_file::admission::reusing_engine;
 use crate::module_file::read_module;
 use crate::terminal::output::print_json;
 
-/// The simulator describes a trap by its functions, as in `in function 17, called by function 4` if they have no
-/// names. Its public type `Trapped` has only this string, and no field that says whether it has names.
+/// The start of a backtrace whose functions have no names, as in `in function 17, called by function 4`. The
+/// simulator gives backtraces only as text.
 const UNNAMED_BACKTRACE: &str = "in function ";
-/// The simulator writes a refusal as `refused: SLUG`, which is also the format of scripts. It does not export the
-/// slug alone.
+/// The simulator displays a refusal as `refused: NAME`, and has no method that returns the name alone.
 const REFUSAL_PREFIX: &str = "refused: ";
 
 /// One line of the input.
@@ -39,24 +38,38 @@ struct StepRequest {
     step: Step,
 }
 
-/// Times are in milliseconds.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "step", rename_all = "kebab-case")]
 enum Step {
+    /// Starts the simulation with the given number.
     Start(Start),
+    /// Drops the simulation.
     Stop,
+    /// Sends a command.
     Call(Message),
+    /// Sends a query.
     Query(Message),
+    /// Advances the simulated time, and runs the timers that become due.
     Advance { milliseconds: u64 },
+    /// Activates another module. `accept` lists the paths of the fields whose data may be lost.
     Upgrade { module: PathBuf, argument: Option<String>, accept: Option<Vec<String>> },
+    /// Creates a session. `timeout` is in milliseconds.
     Session { capabilities: Option<BTreeMap<String, String>>, timeout: Option<u64> },
+    /// Ends a session as if its client had closed it.
     Close { session: SessionHex },
+    /// Ends a session as if it had timed out.
     Expire { session: SessionHex },
+    /// Takes a session's client offline. The session stays.
     Disconnect { session: SessionHex },
+    /// Brings a session's client back.
     Reconnect { session: SessionHex },
+    /// Lists the *requests* of a session: the messages from the module that its client has not acknowledged.
     Requests { session: SessionHex },
+    /// Acknowledges a request.
     Acknowledge { session: SessionHex, id: u64 },
+    /// Lists the module's keys and values.
     Data,
+    /// Lists the module's timers.
     Timers,
 }
 
@@ -64,8 +77,11 @@ enum Step {
 #[derive(Debug, Deserialize)]
 struct Start {
     module: Option<PathBuf>,
+    /// The argument of the module's `init` function.
     argument: Option<String>,
+    /// The seed of the module's random numbers.
     seed: Option<u64>,
+    /// The start time, in milliseconds since the Unix epoch.
     time: Option<u64>,
 }
 
@@ -75,14 +91,16 @@ struct Message {
     /// JSON in a string, so that wide integers stay exact.
     payload: String,
     session: Option<SessionHex>,
-    /// An id and claims, or the string `visitor`.
+    /// An object with the user's id and claims, or the string `visitor`. Absent for an ordinary client.
     user: Option<Value>,
 }
 
 /// The sender of a [`Message`].
 enum Caller {
     Client,
+    /// A person who has signed in.
     User(User),
+    /// A person who has not signed in, and can send only public queries.
     Visitor,
 }
 
@@ -131,10 +149,12 @@ impl StepAnswer {
     }
 }
 
+/// The result of a step.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Outcome {
     Ok(Value),
+    /// The module has returned an application error.
     Error {
         code: u32,
         payload: String,
@@ -143,7 +163,9 @@ enum Outcome {
         name: &'static str,
         detail: Option<String>,
     },
+    /// The cluster has refused the call, for the reason with this name.
     Refused(String),
+    /// A start or an upgrade has failed. `slug` is the name of the error.
     NotActivated {
         slug: &'static str,
         text: String,
@@ -152,10 +174,10 @@ enum Outcome {
     Problem(String),
 }
 
-/// The error is any outcome but `Ok`.
+/// Has every outcome but `Ok` as its error, so that `?` ends a step with that outcome.
 ///
-/// Many methods of the simulator return two nested results: a [`Problem`] ends the simulation, and a [`Failure`] only
-/// the operation. Both convert to an outcome, hence the `??` in this file.
+/// Many methods of the simulator return two nested results. The outer error, a [`Problem`], ends the simulation. The
+/// inner error, a [`Failure`], ends only the operation. Both convert to an outcome, hence the `??` in this file.
 type StepResult<T = Value> = Result<T, Outcome>;
 
 impl From<Failure> for Outcome {
@@ -227,9 +249,10 @@ struct Simulations<'a> {
 
 struct Simulation {
     machine: SimMachine,
-    /// Number of log lines that were sent.
+    /// Number of the module's log lines that earlier answers have carried.
     logs_sent: usize,
-    /// Fuel of the last command or query, without the conversions of its payloads.
+    /// Fuel of this step's command or query. It is saved here because the reply is converted to JSON afterwards, and
+    /// the simulator then has the fuel of that conversion as its latest.
     message_fuel: Option<u64>,
 }
 
@@ -242,17 +265,18 @@ impl Simulations<'_> {
                 return StepAnswer::without_simulation(outcome);
             }
         };
-        let outcome = match self.run(request.sim, request.step) {
+        let outcome = match self.dispatch(request.sim, request.step) {
             Ok(value) => Outcome::Ok(value),
             Err(outcome) => outcome,
         };
         match self.running.get_mut(&request.sim) {
-            Some(simulation) => simulation.answer(outcome),
+            Some(simulation) => simulation.complete_answer(outcome),
             None => StepAnswer::without_simulation(outcome),
         }
     }
 
-    fn run(&mut self, sim: u64, step: Step) -> StepResult {
+    /// Starts or stops the simulation with the number `sim`, or passes the step on to it.
+    fn dispatch(&mut self, sim: u64, step: Step) -> StepResult {
         match step {
             Step::Start(start) => {
                 let machine = self.start(start)?;
@@ -282,7 +306,7 @@ impl Simulations<'_> {
 
 impl Simulation {
     /// Adds the time, the fuel and the new log lines to the outcome of a step.
-    fn answer(&mut self, outcome: Outcome) -> StepAnswer {
+    fn complete_answer(&mut self, outcome: Outcome) -> StepAnswer {
         let logged = self.machine.logged();
         let mut logs = Vec::new();
         for (level, text) in &logged[self.logs_sent..] {
@@ -317,11 +341,13 @@ impl Simulation {
                     machine.create_session(&capabilities.unwrap_or_default(), timeout)??;
                 Ok(hex::encode(session.to_bytes()).into())
             }
-            Step::Close { session } => done(machine.end_session(session.0, End::ClosedByClient)),
-            Step::Expire { session } => done(machine.end_session(session.0, End::Expired)),
-            Step::Disconnect { session } => done(machine.disconnect(session.0)),
-            Step::Reconnect { session } => done(machine.reconnect(session.0)),
-            Step::Acknowledge { session, id } => done(machine.acknowledge(session.0, id)),
+            Step::Close { session } => {
+                without_value(machine.end_session(session.0, End::ClosedByClient))
+            }
+            Step::Expire { session } => without_value(machine.end_session(session.0, End::Expired)),
+            Step::Disconnect { session } => without_value(machine.disconnect(session.0)),
+            Step::Reconnect { session } => without_value(machine.reconnect(session.0)),
+            Step::Acknowledge { session, id } => without_value(machine.acknowledge(session.0, id)),
             Step::Requests { session } => self.requests(session.0),
             Step::Data => Ok(self.data()),
             Step::Timers => self.timers(),
@@ -363,6 +389,7 @@ impl Simulation {
             return Err(Outcome::Problem("a user has no session".to_owned()));
         }
         let is_command = kind == PayloadKind::Command;
+        // The result is checked only below, so that the fuel of a failed call is recorded too.
         let result = if is_command {
             match (caller, session) {
                 (Caller::Visitor, _) => Ok(Err(Failure::forbidden())),
@@ -383,10 +410,13 @@ impl Simulation {
         Ok(machine.payload_to_json(reply_kind, &reply)??.into())
     }
 
+    /// Advances the time. Fails if a *hook* fails meanwhile: a function of the module that the cluster calls by itself,
+    /// such as that of a timer.
     fn advance(&mut self, duration: Duration) -> StepResult {
         let failed_before = self.machine.failed_hooks().len();
         let advanced = self.machine.advance(duration);
-        // A failed timer is retried, so its failure is also the cause if the simulator reports endless timers.
+        // Report the first new failure before any error in `advanced`. A failed timer is retried again and again, so
+        // the simulator may complain about endless timers, which hides the cause.
         if let Some(failed) = self.machine.failed_hooks().get(failed_before) {
             return Err(Outcome::Problem(format!("{} failed: {}", failed.hook, failed.failure)));
         }
@@ -396,7 +426,7 @@ impl Simulation {
 }
 
 /// Converts the result of a step that returns no value.
-fn done(result: SimResult<()>) -> StepResult {
+fn without_value(result: SimResult<()>) -> StepResult {
     result??;
     Ok(Value::Null)
 }

@@ -61,7 +61,7 @@ fn format_modules(overview: &ModuleOverview) -> String {
     format_table(&["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE"], rows)
 }
 
-/// Describes the conversions of a table's rows, the filling of its indexes, and rows that a unique index refuses.
+/// Describes the conversion of a table's rows, the filling of its indexes, and rows that conflict in a unique index.
 fn background_lines(activity: &TableActivity) -> Vec<String> {
     let table = &activity.table;
     let mut lines: Vec<String> = Vec::new();

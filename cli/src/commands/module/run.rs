@@ -55,8 +55,11 @@ struct StepOutput<'a> {
 #[serde(rename_all = "kebab-case")]
 struct ScriptOutput {
     steps: usize,
+    /// The number of calls of the module.
     calls: String,
+    /// The fuel of the most expensive operation.
     most_fuel: String,
+    /// The hash of the data at the end.
     hash: String,
 }
 
@@ -71,8 +74,9 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
         Some(snapshot) => upgraded_snapshot(builder, snapshot, &code),
     };
     let mut machine = started.map_err(|error| start_error(&args.file, error))?;
-    // For standard input (`-`), the parent is the current directory.
+    // Paths in the script are relative to this directory. For standard input (`-`), it is the current one.
     let directory = script_file.parent().unwrap_or_else(|| Path::new(""));
+    // The closure cannot return an error, so it stores the first one here.
     let mut printed = Ok(());
     let report = script::run(&mut machine, &script, directory, &mut |step| {
         if printed.is_ok() {
@@ -95,13 +99,15 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     print_result(&output, text, options)
 }
 
+/// Starts a simulation with the data and the module of a snapshot, and upgrades it to the module `code`.
 fn upgraded_snapshot(
     builder: Builder,
     snapshot: &Path,
     code: &[u8],
 ) -> Result<SimMachine, quorate_sim::StartError> {
     let mut machine = builder.from_snapshot::<Untyped>(snapshot)?.into_machine();
-    machine.upgrade(code, &[])?;
+    let migration_argument = &[];
+    machine.upgrade(code, migration_argument)?;
     Ok(machine)
 }
 

@@ -9,6 +9,7 @@ use quorate_admin_api::{
 /// has failed.
 pub(super) fn overview() -> ModuleOverview {
     let hash = |byte: u8| format!("{byte:02x}").repeat(32);
+    // The arguments are the byte of the hash, the log index, the version, and the byte of the replaced module.
     let activation = |byte: u8, index, version: &str, replaced: Option<u8>| ModuleActivation {
         index,
         time: "2024-01-19T16:00:00.123Z".to_owned(),
@@ -18,8 +19,10 @@ pub(super) fn overview() -> ModuleOverview {
         state_version: 1,
         activation_kind: ActivationKindInfo::Change,
         replaced: replaced.map(hash),
+        // The code of the first module has been removed.
         kept: byte != 9,
     };
+    // `chunks` is the number of uploaded chunks, out of 3.
     let stored = |byte: u8, chunks| KeptModule {
         hash: hash(byte),
         name: None,

@@ -41,7 +41,8 @@ pub(crate) fn run(args: &ModuleSchemaArgs, options: &GlobalArgs) -> Result {
     let mut code = read_module(file)?;
     if let Some(source) = &args.from {
         let source_bytes = read_file(source, SCHEMA_BYTES_MAX)?;
-        let schema = if source_bytes.starts_with(b"\0asm") {
+        let is_webassembly = source_bytes.starts_with(b"\0asm");
+        let schema = if is_webassembly {
             ask_module(&engine()?, source, &source_bytes)?
         } else {
             crate::terminal::input::decode(source, &source_bytes)?.into_bytes()

@@ -22,15 +22,18 @@ pub(crate) struct ModuleShowArgs {
     module: String,
 }
 
-// With `remote = "Self"`, `compat.rs` implements `Serialize`, and adds the old name of a field.
+// `remote = "Self"` makes serde derive a plain method instead of the trait. `compat.rs` implements `Serialize` with
+// that method, and adds the old name of a field to the output.
 #[derive(Debug, Serialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub(crate) struct ModuleDetails {
     hash: String,
     active: bool,
+    /// The stored code. `None` if it was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<KeptModule>,
     history: Vec<ModuleActivation>,
+    /// The activations that have failed.
     refused: Vec<FailedActivationInfo>,
 }
 
@@ -94,6 +97,7 @@ mod tests {
     #[test]
     fn details_contain_activations_and_failures() {
         let details = |byte: &str| ModuleDetails::new(overview(), byte.repeat(32)).text();
+        // The hashes of the active module, of one whose migration has failed, and of one whose code was removed.
         let text = ["ab", "ac", "09"].map(details).join("\n\n");
         insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });
     }

@@ -44,7 +44,7 @@ pub(crate) fn run(args: &ModuleTestArgs) -> Result {
         admit_and_write(&dir.join(&main.target), &main.code)?;
     }
     let engine = engine()?;
-    // The `init` function of these modules is not tried, because a test may expect it to fail.
+    // These are the modules in tests/modules. Their `init` function is not tried, because a test may expect it to fail.
     for module in &project.others {
         check_rules(&engine, &module.target, &module.code)?;
         write_atomically(&dir.join(&module.target), &module.code)?;

@@ -106,7 +106,9 @@ fn write_new_files(sdk: &Path, new_files: &NewFiles) -> Result<usize> {
     Ok(written)
 }
 
-/// Deletes the outdated files that no new file has replaced. Returns their number.
+/// Deletes the files that the new library no longer has. Returns their number.
+///
+/// Call this after [`write_new_files`]. A file of `outdated` that is still not current by then is such a leftover.
 fn delete_leftovers(sdk: &Path, outdated: &[PathBuf], new_files: &NewFiles) -> Result<usize> {
     let mut deleted = 0;
     for path in outdated {
@@ -120,7 +122,7 @@ fn delete_leftovers(sdk: &Path, outdated: &[PathBuf], new_files: &NewFiles) -> R
     Ok(deleted)
 }
 
-/// Fails if the directory is not a library of Quorate, but only has the name `sdk`.
+/// Finds the language and the release of the library in `sdk`. Fails if that directory is not a library of Quorate.
 fn identify(sdk: &Path) -> Result<InstalledLibrary> {
     let has = |file| sdk.join(file).is_file();
     if has("guest-sdk/Cargo.toml") {

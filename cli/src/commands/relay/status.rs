@@ -1,6 +1,7 @@
 //! Formats the metrics of `quorate relay` for Prometheus.
 //!
-//! Each cluster is a *sender*. Its messages to one receiving partition are a *pair*.
+//! The relay carries messages between clusters. Each cluster is a *sender*, whose messages wait in its *outbox*. A
+//! *pair* is one sender and one receiving partition. A sender that has not answered has `None` as its outbox.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

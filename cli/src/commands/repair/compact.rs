@@ -21,6 +21,7 @@ to the disk. It reads both files, changes no data, and may be interrupted. Stop 
 Examples:
   quorate repair compact --data-dir /var/lib/quorate";
 
+/// The database files with the data and with the Raft log.
 const FILES: [&str; 2] = [state::FILE, log::FILE];
 
 #[derive(Debug, Args)]

@@ -63,7 +63,8 @@ struct SurvivorOutput {
 }
 
 pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result {
-    let data_dir = read_config(&args.source, None)?.config.node.data_dir;
+    let join_token = None;
+    let data_dir = read_config(&args.source, join_token)?.config.node.data_dir;
     let disk = Arc::new(open_data_dir(&data_dir, Slug::RecoveryRefused)?);
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;
@@ -88,15 +89,17 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
     Ok(Exit::OK)
 }
 
-/// Fails if the archive can restore an entry that the node lacks. This needs no key.
+/// Fails if the archive can restore an entry that the node lacks. This works even without the archive's private key.
 async fn check_archive(archive: &str, survivor: &Survivor) -> Result<()> {
     let archived = last_archived(archive, ClusterId(survivor.cluster)).await;
     let Some(archived) = archived.map_err(|error| error.hint(SKIP_ARCHIVE_HINT))? else {
         return Ok(());
     };
-    // Positions are ordered by their term first, so also check that the node's log is long enough.
+    // Positions compare by term first. So entry 90 of term 3 is later than entry 100 of term 2, although its log is
+    // shorter. The indexes must therefore be compared too.
     let own = survivor.last;
-    if archived <= own && archived.index <= own.index {
+    let has_all_entries = archived <= own && archived.index <= own.index;
+    if has_all_entries {
         return Ok(());
     }
     let text = format!(

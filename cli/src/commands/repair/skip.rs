@@ -1,4 +1,6 @@
 //! `quorate repair skip`: makes a stopped node skip an operation at which it panics.
+//!
+//! A log entry is a batch of *operations*, such as commands and timers. `INDEX:POSITION` names one of them.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -27,7 +29,7 @@ then apply the operation without the module. The client of a skipped command get
 Examples:
   quorate repair skip --data-dir /var/lib/quorate 1207 3";
 
-/// Longest description of an operation, in characters.
+/// Maximum length of the description of an operation.
 const DESCRIPTION_CHARS_MAX: usize = 200;
 
 #[derive(Debug, Args)]

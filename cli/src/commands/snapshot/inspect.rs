@@ -42,6 +42,7 @@ struct InspectOutput {
     module: Option<String>,
     /// Name and version of the module of an unfinished migration.
     migrating_to: Option<String>,
+    /// The version of the state machine's behaviour that all nodes share.
     core_level: u32,
     sessions: u64,
     bytes: u64,
@@ -51,7 +52,9 @@ struct InspectOutput {
 
 pub(crate) fn run(args: &SnapshotInspectArgs, options: &GlobalArgs) -> Result {
     let mut file = SnapshotFile::open(&args.file, options)?;
-    let data = data::collections(&mut file, u64::MAX)?;
+    // Without a limit on the effort, every key of each collection is counted.
+    let effort_max = u64::MAX;
+    let data = data::collections(&mut file, effort_max)?;
     file.check_rest()?;
     file.progress.end();
     let output = InspectOutput::new(&file, data).map_err(|fault| file.refusal(&fault.message))?;

@@ -71,7 +71,8 @@ pub(crate) struct RestoreOutput {
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
-    let config = read_config(&args.source, None)?.config;
+    let join_token = None;
+    let config = read_config(&args.source, join_token)?.config;
     let restore = Restore::begin(config, input::name(&args.file)).await?;
     let output = restore.finish(&args.file, args.access, options).await?;
     print_result(&output, RestoreOutput::text, options)
@@ -93,7 +94,7 @@ impl Restore {
             .map_err(|error| refused(&source, Slug::RecoveryRefused, &error))?;
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let marked = new_cluster::begin_restore(&disk, &driver()?).await;
-        marked.map_err(|error| failed(&source, &config, &error))?;
+        marked.map_err(|error| restore_error(&source, &config, &error))?;
         Ok(Self { config, disk, source })
     }
 
@@ -118,10 +119,11 @@ impl Restore {
         let progress = ProgressBar::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.first_id();
-        let keeps = |list: &AccessList| access.keeps(list, &config);
-        let restored = new_cluster::restore_with(disk, &driver()?, node, snapshot, &keeps).await;
+        let keeps_client_list = |list: &AccessList| access.keeps(list, &config);
+        let restored =
+            new_cluster::restore_with(disk, &driver()?, node, snapshot, &keeps_client_list).await;
         progress.end();
-        let restored = restored.map_err(|error| failed(&source, &config, &error))?;
+        let restored = restored.map_err(|error| restore_error(&source, &config, &error))?;
         Ok(RestoreOutput::new(restored, &config))
     }
 }
@@ -131,6 +133,8 @@ impl Restore {
 fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     let peers = &config.cluster.peers.0;
     let Some(&first) = peers.keys().min() else { return Ok(()) };
+    // A node is configured either with an id or with a seat, a numbered position in the cluster. `[cluster.peers]`
+    // lists the same kind of number.
     let own_number = config.node_id().or(config.node.seat);
     if peers.len() == 1 || own_number == Some(first) {
         return Ok(());
@@ -154,7 +158,7 @@ fn refused(source: &str, slug: Slug, error: &dyn Error) -> CliError {
     CliError::new(Exit::REFUSED, slug, format!("cannot restore {source}: {}", ErrorChain(error)))
 }
 
-fn failed(source: &str, config: &Config, error: &ForkError) -> CliError {
+fn restore_error(source: &str, config: &Config, error: &ForkError) -> CliError {
     let data_dir = config.node.data_dir.display();
     match error {
         ForkError::NotEmpty => refused(source, Slug::DirectoryNotEmpty, error)
@@ -166,7 +170,7 @@ fn failed(source: &str, config: &Config, error: &ForkError) -> CliError {
 /// A snapshot that is read once, from its start to its end, so that it can come from a pipe.
 struct SnapshotStream {
     reader: Box<dyn Read>,
-    /// Is read ahead, so that the first chunk can be checked before the restore starts. Empty at the end.
+    /// This chunk is read ahead, so that the first chunk can be checked before the restore starts. Empty at the end.
     next_chunk: Vec<u8>,
 }
 
@@ -186,7 +190,8 @@ impl SnapshotStream {
 }
 
 impl SnapshotSource for SnapshotStream {
-    /// A restore asks for each chunk once, in order. The hash of a chunk covers its number.
+    /// Ignores the number, because a restore asks for each chunk once, in order. A chunk out of order would be noticed,
+    /// because its hash covers its number.
     fn chunk(&mut self, _number: u64) -> io::Result<Option<Vec<u8>>> {
         let chunk = self.advance()?;
         Ok(if chunk.is_empty() { None } else { Some(chunk) })

@@ -40,7 +40,7 @@ struct SnapshotOutput {
     node_id: String,
     index: String,
     term: String,
-    /// Unknown for a stream, which cannot be read again.
+    /// The number of keys. Unknown for a pipe, which cannot be read again.
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<u64>,
     bytes: u64,

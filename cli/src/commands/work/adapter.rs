@@ -39,6 +39,7 @@ impl WorkerAdapter for CliAdapter<'_> {
     type Job = Job;
     type Error = CliError;
 
+    /// The loop notices the end of the session even while the worker is fully busy.
     const WATCHES_SESSION: bool = true;
 
     fn slots(&self) -> usize {

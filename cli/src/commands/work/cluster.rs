@@ -55,7 +55,7 @@ impl ServedCluster {
     }
 
     /// Returns the schema of the active module. Returns `None` if this identity may not read it, or
-    /// if the module is the work-queue of release 0.1.0, which has no schema.
+    /// if the module is the built-in work-queue of release 0.1.0, which has no schema.
     pub(super) async fn module_schema(&self) -> Result<Option<Schema>> {
         // The schema comes from the admin API, which only operators can use.
         if self.cluster.check_operator().is_err() {
@@ -63,16 +63,17 @@ impl ServedCluster {
         }
         let deadline = self.cluster.deadline();
         let discovery = self.cluster.discover_members(deadline).await?;
-        let no_schema = match discovery.active_schema(deadline).await {
+        let no_schema_error = match discovery.active_schema(deadline).await {
             Ok(schema) => return Ok(Some(schema)),
             Err(error) if error.is_missing_schema() => error,
             Err(error) => return Err(error),
         };
-        // Only the old work-queue can encode this command. The command is not run.
+        // The module has no schema, which is acceptable only for the old work-queue. To recognise that module, ask it
+        // to encode a command that no other module has. The command is not run.
         let probe = serde_json::from_str(OldJob::PROBE).expect("the probe is JSON");
         let converter = discovery.converter();
         let encoded =
             converter.to_bytes(PayloadKind::Command, UserPayload::Json(probe), deadline).await;
-        if encoded.is_ok() { Ok(None) } else { Err(no_schema) }
+        if encoded.is_ok() { Ok(None) } else { Err(no_schema_error) }
     }
 }

@@ -19,7 +19,7 @@ use super::job::Job;
 use super::outcome::WorkResult;
 use crate::error::{CliError, Result};
 
-/// Longest result that the worker reads. The module accepts less if JSON must escape characters.
+/// Maximum size of a result that the worker reads: 256 KiB. The module accepts less if JSON must escape characters.
 const RESULT_BYTES_MAX: u64 = 256 << 10;
 /// Time for a command to end after SIGTERM.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,10 +41,13 @@ enum OutputError {
     Unreadable(io::Error),
 }
 
-/// Runs `exec` for `job`. If the future is dropped, the command is killed. Too much output kills it too,
-/// unless `is_output_ignored` returns true. That future is awaited only if the output is too long.
+/// Runs `exec` for `job`. Three things end the command early:
 ///
-/// When `stopped` is closed, the command gets SIGTERM. Its result then counts only if it succeeds in time.
+/// - This future is dropped. The command is killed.
+/// - The output is too long. The command is killed, unless `is_output_ignored` says that the module needs no result.
+///   That future is awaited only in this case.
+/// - The channel `stopped` is closed, because the worker must stop. The command gets SIGTERM, and its result counts
+///   only if it succeeds within [`TERMINATION_TIMEOUT`].
 pub(super) async fn run(
     exec: &str,
     job: &Job,
@@ -161,6 +164,7 @@ fn work_result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> Work
 
 /// A command and all processes that it has started. Dropping this kills them.
 struct ProcessGroup {
+    /// The process of the command. Its id is also that of the group.
     leader: Option<Pid>,
     /// Once the command has ended, the system may reuse its id, so no signal may be sent.
     has_ended: AtomicBool,

@@ -1,4 +1,7 @@
 //! A job as the module sends it to a worker: how it is parsed, and how it is printed.
+//!
+//! A *typed job* belongs to a named collection of the module (`quorate work NAME`). Other jobs go to the workers that
+//! have their *capability*, such as `resize=v1`.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,7 @@ pub(super) struct Job {
     /// The idempotency key of a typed job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
+    /// The worker loses the job after this time, unless it renews the lease.
     pub(super) lease_seconds: u32,
     /// True if the worker must confirm the job before it begins.
     #[serde(rename = "offer", default, skip_serializing)]
@@ -84,8 +88,8 @@ impl Job {
         Some(Self { kind: JobKind::Old(old), ..job })
     }
 
-    /// Returns the payload as a command gets it: a string without its quotation marks, and any other
-    /// value as JSON.
+    /// Returns the payload as the shell command gets it: a string without its quotation marks, and any
+    /// other value as JSON.
     pub(super) fn payload_text(&self) -> String {
         let json = self.payload.get();
         serde_json::from_str(json).unwrap_or_else(|_| json.to_owned())

@@ -1,5 +1,8 @@
-//! Checks at the start that the active module has jobs for this worker. Otherwise a mistake, such as
+//! Checks at the start of `quorate work` that the active module has jobs for this worker. Otherwise a mistake, such as
 //! a misspelt name, would make the worker wait for ever.
+//!
+//! The worker takes either the *typed jobs* with one name (`quorate work NAME`), or jobs that need a *capability*
+//! (`--capability resize=v1`). A *report* tells the module that a job is done, has failed, or needs more time.
 
 use quorate_client::CallError;
 use quorate_client::worker_loop::is_not_assigned;

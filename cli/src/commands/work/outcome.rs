@@ -1,5 +1,5 @@
-//! How a job ends. A command or a webhook gives a [`WorkResult`]. The worker reports it, and the
-//! module's response decides the [`JobEnd`], which the worker prints.
+//! How a job of `quorate work` ends. A shell command or a webhook gives a [`WorkResult`]. The worker reports it, and
+//! the module's response decides the [`JobEnd`], which the worker prints.
 
 use quorate_operator::escape::one_line;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Tells the module how a job has ended. Each kind of job has its own commands for that:
 //!
-//! - Typed jobs use the reports of the module's library, through [`TypedReporter`].
-//! - Jobs with a capability use the module's own commands, through [`CommandReporter`].
+//! - Typed jobs (`quorate work NAME`) use the reports of the module's library, through [`TypedReporter`].
+//! - Jobs with a capability (`--capability resize=v1`) use the module's own commands, through [`CommandReporter`].
 //! - Jobs of the work-queue of release 0.1.0 use an older format of those commands.
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::outcome::{JobEnd, JobOutcome};
 use crate::compat::OldJob;
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// A [`Reporter`] that can also report the output of a command or webhook.
+/// A [`Reporter`] that can also report the output of a shell command or webhook.
 pub(super) trait ResultReporter: Reporter {
     /// Returns true if the jobs are known to have no result.
     async fn ignores_results(&self) -> bool;
@@ -49,7 +49,8 @@ impl ResultReporter for TypedReporter<'_> {
         };
         let mut reports = JobReports::new(self.name, self.job, candidates);
         let sent = self.send(&mut reports).await;
-        // `reports` has advanced to the last report that was sent.
+        // If the module has refused a report, `send` has tried the next one, such as another candidate for the result.
+        // `reports` now describes the last report that was sent.
         let outcome = match sent {
             Ok(()) if reports.is_done() => JobOutcome::Done,
             Ok(()) => JobOutcome::Failed,
@@ -101,7 +102,7 @@ impl Reporter for CommandReporter<'_> {
         Duration::from_secs(self.job.lease_seconds.into())
     }
 
-    /// These jobs need no confirmation.
+    /// Only typed jobs must be confirmed with the module before the work begins.
     async fn confirm(&self) -> bool {
         true
     }
@@ -162,7 +163,8 @@ impl CommandReporter<'_> {
         let client = self.client.with_call_timeout(REPORT_TIMEOUT);
         let applied = client.call_bytes(command.to_string().into_bytes()).await?;
 
-        // The old module answers a late report with a response. Turn it into the current error.
+        // If the worker has lost the job, the old module answers with a normal response. Turn that into the error that
+        // the current module returns.
         if matches!(self.format, CommandFormat::Old(_)) && applied.response == OldJob::LATE {
             let code = quorate_guest::Error::NOT_ASSIGNED;
             return Err(CallError::Rejected {

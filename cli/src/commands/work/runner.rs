@@ -1,5 +1,8 @@
 //! Runs one attempt at a job: confirms it, does the work while it renews the lease, and reports the
 //! result. The steps are the same for each kind of job. Only the reporter differs.
+//!
+//! The *lease* is the time for which the worker has the job. To *confirm* a job is to make sure, before the work
+//! begins, that the job is still assigned to this worker.
 
 use quorate_client::Client;
 use quorate_client::worker_loop::{Reporter, TypedReporter, is_not_assigned, renew_until_failure};
@@ -104,10 +107,14 @@ async fn report(result: WorkResult, reporter: &impl ResultReporter) -> Result<Jo
             let is_long = output.len() > SHORT_OUTPUT_BYTES_MAX;
             if is_long && reporter.ignores_results().await { Ok(String::new()) } else { Ok(output) }
         }
-        WorkResult::Unreadable(_) if reporter.ignores_results().await => Ok(String::new()),
-        WorkResult::Unreadable(reason) | WorkResult::Failed(reason) => {
-            Err(Failure { reason, is_final: false })
+        WorkResult::Unreadable(reason) => {
+            if reporter.ignores_results().await {
+                Ok(String::new())
+            } else {
+                Err(Failure { reason, is_final: false })
+            }
         }
+        WorkResult::Failed(reason) => Err(Failure { reason, is_final: false }),
         WorkResult::GivenUp(reason) => Err(Failure { reason, is_final: true }),
         WorkResult::Stopped => return Ok(JobEnd::without_error(JobOutcome::GivenBack)),
     };

@@ -29,6 +29,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 pub(super) struct Webhook {
     url: Uri,
+    /// Each of them signs every webhook.
     secrets: Vec<hmac::Key>,
     /// From `--header`.
     headers: HeaderMap,
@@ -62,7 +63,7 @@ impl Webhook {
     /// Sends a job once.
     ///
     /// If a failure has the header `Retry-After`, waits for that time, or until `stopped` is closed. The
-    /// job keeps its slot meanwhile, so a busy receiver gets fewer requests.
+    /// job still counts towards `--jobs` meanwhile, so a busy receiver gets fewer requests.
     pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> WorkResult {
         let mut head = None;
         let body = match tokio::time::timeout(TIMEOUT, self.send(job, &mut head)).await {
@@ -157,6 +158,7 @@ mod tests {
         let secret = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3";
         let secrets = parse_secrets(&format!("{secret} {secret}")).unwrap();
         let expected = "v1,OI7HT4R53TwYDE1BXbyW3hucIcnDjju4cevuhH2Dir0=";
+        // The arguments are the id of the webhook, its timestamp and its body.
         assert_eq!(
             signatures(&secrets, "a1", 1_700_000_000, r#"{"n":1}"#),
             [expected; 2].join(" ")
@@ -192,6 +194,7 @@ mod tests {
 
     #[test]
     fn weak_secrets_and_other_addresses_are_refused() {
+        // One secret, which an encoder has wrapped after 64 characters.
         let wrapped = format!("whsec_{}\n{}==", "A".repeat(64), "A".repeat(22));
         for (secret, cause) in [
             ("", "needs a secret"),

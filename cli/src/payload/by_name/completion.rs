@@ -1,4 +1,4 @@
-//! Offers the names of operations and fields, for completion in a shell.
+//! Offers the names of operations (commands or queries) and their fields, for completion in a shell.
 
 use quorate_operator::CallKind;
 use quorate_schema::{Field, Operation, Schema};
@@ -11,7 +11,8 @@ pub(crate) struct NextWord<'a> {
     pub(crate) description: Option<&'a str>,
 }
 
-/// Returns the words that complete `current`. `arguments` are all arguments for the payload, including `current`.
+/// Returns the words that complete `current`. `current` is the word at the cursor. `arguments` are all
+/// arguments for the payload, including `current`.
 pub(crate) fn next_words<'a>(
     schema: &'a Schema,
     kind: CallKind,
@@ -53,8 +54,10 @@ fn unused_fields<'a>(
     current: &str,
 ) -> Vec<NextWord<'a>> {
     let others: Vec<_> = assignments.iter().filter(|other| *other != current).collect();
-    // For `key=`, bash gives only `key`. The next word is then a value, and not a field.
-    if others.iter().any(|other| !other.contains('=')) {
+    // If the user has typed `key=`, bash passes the argument `key` without its `=`. The word at the cursor is then the
+    // value of that field, for which there is nothing to offer.
+    let is_at_value = others.iter().any(|other| !other.contains('='));
+    if is_at_value {
         return Vec::new();
     }
     let mut words = Vec::new();
@@ -75,6 +78,7 @@ mod tests {
     #[test]
     fn names_and_missing_fields_are_offered() {
         let schema = schema_of(KV);
+        // Each case has the typed arguments, the word at the cursor, and the words to offer.
         for (line, current, expected) in [
             ("", "", "set get delete compare-and-set watch unwatch"),
             ("com", "com", "compare-and-set"),

@@ -12,7 +12,7 @@ use super::usage::{cli_command, field_usage, placeholder, plural, usage};
 use super::values::{parse_value, raw_json};
 use crate::error::{CliError, Result};
 
-/// Similarity from which a name may be a misspelling of another one.
+/// A known name is suggested if its Jaro-Winkler similarity, from 0 to 1, is at least this.
 const SIMILARITY_MIN: f64 = 0.7;
 
 /// `arguments` must begin with the name.
@@ -116,7 +116,7 @@ mod tests {
     use super::super::tests::{COUNTER, KV, schema_of};
     use super::*;
 
-    /// Returns the JSON or the message of the error.
+    /// Converts a command line for the module `code`. Returns the JSON, or the message of the error.
     fn converted(code: &[u8], kind: CallKind, line: &str) -> String {
         let schema = schema_of(code);
         let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();

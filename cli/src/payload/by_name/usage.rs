@@ -1,4 +1,5 @@
-//! Shows how an operation is written on the command line, such as `set key=TEXT value=TEXT`. Listings and errors use this.
+//! Shows how an operation (a named command or query) is written on the command line, such as
+//! `set key=TEXT value=TEXT`. Listings and errors use this.
 
 use quorate_operator::CallKind;
 use quorate_schema::{Field, Operation, Schema, Type, Variant};

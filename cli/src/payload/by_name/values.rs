@@ -7,12 +7,14 @@ use quorate_schema::{Schema, Type};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-/// Deepest nesting of variants in which null is looked for. A type can be its own variant.
+/// Maximum depth to which `has_null` searches nested variants. Without a limit, a recursive type would loop forever.
 const NESTED_VARIANTS_MAX: usize = 4;
 
-/// Returns `None` if `text` is not a value of this type. The word `null` is a string only if the type has no null.
+/// Returns `None` if `text` is not a value of this type. The word `null` is JSON null if the type allows that, and
+/// otherwise a string.
 pub(super) fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<RawValue>> {
-    // The module parses a time such as `2020-01-02T03:04:05Z`, and says what is wrong with it.
+    // A time such as `2020-01-02T03:04:05Z` is passed on as a string, unchecked. The module parses it, and reports any
+    // mistake. The dash after four characters tells it from a plain number.
     let begins_with_year = text.get(4..5) == Some("-");
     if begins_with_year && schema.is_timestamp(ty) {
         return Some(raw_json(text));
@@ -48,8 +50,10 @@ fn parse_integer(text: &str, min: i128, max: i128) -> Option<Box<RawValue>> {
     if (min..=max).contains(&number) { Some(raw_json(&number)) } else { None }
 }
 
-/// [`Type`] cannot hold the range of an integer with 128 bits, so the module checks it. Only a minimum that is not
-/// negative is exact.
+/// Parses an `i128` or a `u128`.
+///
+/// For such types, the bounds in [`Type`] are not exact, so checking the range is left to the module. The exception is
+/// a `min` of 0 or more. It is exact, so a negative number for a `u128` is refused here.
 fn parse_wide_integer(text: &str, min: i128) -> Option<Box<RawValue>> {
     match text.parse::<i128>() {
         Ok(number) if min >= 0 && number < min => None,
@@ -81,6 +85,7 @@ mod tests {
     #[test]
     fn numbers_keep_all_their_digits() {
         let schema = schema_of(KV);
+        // Any range beyond 64 bits stands for an integer of 128 bits.
         let wide = Type::Integer { min: -(1 << 125), max: 1 << 125 };
         for (ty, text) in [
             (&wide, i128::MIN.to_string()),

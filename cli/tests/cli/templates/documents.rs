@@ -53,7 +53,10 @@ fn code_blocks(document: &str) -> Vec<CodeBlock> {
     blocks
 }
 
-/// Joins the code blocks to one script. New crates use the shared target directory.
+/// Joins the code blocks to one script.
+///
+/// After each `quorate new`, two more lines keep cargo from compiling the SDK again. One links the crate's `target` to
+/// the directory that all tests share, and the other resets the times of the SDK's files.
 fn script(document: &str) -> String {
     let mut script = PRELUDE.to_owned();
     for (number, CodeBlock { kind, text }) in code_blocks(document).iter().enumerate() {
@@ -65,8 +68,8 @@ fn script(document: &str) -> String {
             None if kind == "sh" => {
                 for line in text.lines() {
                     script += &format!("{line}\n");
-                    if let Some(crate_) = line.strip_prefix("quorate new ") {
-                        let name = crate_.split(' ').next().unwrap();
+                    if let Some(arguments) = line.strip_prefix("quorate new ") {
+                        let name = arguments.split(' ').next().unwrap();
                         script += &format!("ln -s \"$SHARED\" {name}/target\n");
                         script += &format!("sh -c '{KEEP_SDK}' sh {name}\n");
                     }
@@ -102,8 +105,10 @@ fn bash(folder: &Path, script: &str) -> Output {
 fn walkthrough_works() {
     let dir = CrateDir::lock();
 
-    // Run the whole tutorial, with calls to the functions of `walkthrough.sh` between its steps. They send commands
-    // during the deployment and the rollback, and check the responses twice.
+    // Run the whole tutorial, except for `--watch`, with the functions of `walkthrough.sh` between its steps:
+    // - `start_users` sends commands in the background, during the deployment and the rollback.
+    // - `check_users` checks their responses, and prints "all of them right".
+    // - `tamper` makes sure that the check finds wrong responses. It then repeats the check with the right ones.
     let steps = script(TUTORIAL)
         .replacen("quorate dev --watch", "", 1)
         .replacen("quorate call", "wait_until_ready\nquorate call", 1)
@@ -120,7 +125,7 @@ fn walkthrough_works() {
     assert!(version_2, "{stdout}");
 }
 
-/// `printed N TEXT` waits until `quorate dev` has printed N lines that start with TEXT.
+/// `printed N TEXT` waits until `quorate dev` has printed N lines that start with TEXT. It fails if that process ends.
 const PRINTED: &str = r#"
 printed() {
     for _ in {1..900}; do
@@ -137,7 +142,7 @@ printed() {
 fn tutorial_replaces_a_module_when_it_is_saved() {
     let dir = CrateDir::lock();
     let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
-    // The cluster needs no second shell.
+    // The tutorial runs the cluster in a second shell. Here it runs in the background.
     let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");
 
     // The block `console` shows an HTTP call and its response.
@@ -158,10 +163,10 @@ fn tutorial_replaces_a_module_when_it_is_saved() {
     );
     let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &script));
     assert!(stdout.contains(&format!("first: {response}")), "{stdout}");
-    // The data has stayed, and the new code answers.
+    // The data has stayed, and the new code answers with ten times the value.
     assert!(stdout.contains("second: 100\n"), "{stdout}");
-    // The program adds 5, and then asks for the value.
-    let last: Vec<&str> = stdout.lines().rev().take(2).collect();
-    assert!(last[1].starts_with("150 at log index"), "{stdout}");
-    assert_eq!(last[0], "15", "{stdout}");
+    // The program adds 5, which makes 15, and gets ten times that as the response. Its query then returns 15.
+    let newest_first: Vec<&str> = stdout.lines().rev().take(2).collect();
+    assert!(newest_first[1].starts_with("150 at log index"), "{stdout}");
+    assert_eq!(newest_first[0], "15", "{stdout}");
 }

@@ -9,7 +9,7 @@ use quorate_sim::Sim;
 
 use super::{CRATE, CrateDir, quorate, succeeded, target_dir};
 
-/// A module with mistakes: `withdraw` can overflow, and `FEES` is missing from `collections(..)`.
+/// A module with mistakes: `withdraw` overflows from the amount 5 on, and `FEES` is missing from `collections(..)`.
 const SOURCE: &str = r#"
 use quorate_guest::prelude::*;
 

@@ -44,6 +44,7 @@ fn collections_behave_like_a_plain_map_in_the_engine() {
     let seeds = (0..number("QUORATE_CASES", 1000)).map(|case| first.wrapping_add(case));
     let steps = seeds.map(|seed| format!(r#"{{"command":{{"payload":{{"json":{seed}}}}}}}"#));
     fs::write(folder.join("cases.jsonl"), steps.collect::<Vec<_>>().join("\n")).unwrap();
+    // The crate is called `counter`, whatever its source.
     let module = target_dir().join("counter.wasm");
     let run = ["module", "run", module.to_str().unwrap(), "--script", "cases.jsonl"];
     succeeded("quorate module run", &quorate(folder, &run));

@@ -4,6 +4,9 @@
 //! an outbox. A relay carries the message to the receiving partition, which credits the money or sends it back. A
 //! *pair* is the sequence of messages from one partition to another. Most tests run four partitions of three nodes
 //! each, and two relays.
+//!
+//! A message is addressed to a service and a partition: `self 2` is partition 2 of the sender's own service. Calls
+//! whose names begin with `quorate.` are handled by the module's library.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -26,6 +29,9 @@ const PARTITIONS: u32 = 4;
 const ACCOUNTS: usize = 16;
 /// The initial balance of each account.
 const DEPOSIT: u64 = 1_000_000;
+/// The exit codes of `service list`.
+const HEALTHY: i32 = 0;
+const UNHEALTHY: i32 = 5;
 
 /// The service `bank`.
 struct Bank {
@@ -39,7 +45,7 @@ struct Bank {
 }
 
 fn settings() -> Settings {
-    // Twelve nodes share the cores.
+    // Twelve nodes share the cores, so the range of the election timeout is raised.
     let election_timeout = [Duration::from_secs(2), Duration::from_secs(4)];
     Settings { election_timeout, ..Settings::default() }
 }
@@ -71,7 +77,7 @@ impl Bank {
         for _ in 0..PARTITIONS {
             bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
         }
-        bank.list_clusters();
+        bank.list_clusters_and_restart_relays();
         succeed(&mut bank.deployment(0));
         let client = bank.client().await;
         for account in (0..ACCOUNTS).map(account) {
@@ -82,14 +88,14 @@ impl Bank {
         bank
     }
 
-    /// Writes the file of services, and starts the relays that read it.
-    fn list_clusters(&mut self) {
+    /// Writes `services.toml`, and replaces the relays with two new ones, which read it.
+    fn list_clusters_and_restart_relays(&mut self) {
         let table = |cluster: &Cluster| {
             format!("[[services.bank.partitions]]\nendpoints = {:?}\n", cluster.endpoints())
         };
         let text: String = self.clusters.iter().map(table).collect();
         fs::write(self.directory.path().join("services.toml"), text).unwrap();
-        self.relays = vec![self.relay(), self.relay()];
+        self.relays = vec![self.start_relay(), self.start_relay()];
     }
 
     /// Returns a command line of the CLI that finds `services.toml`.
@@ -100,11 +106,12 @@ impl Bank {
     }
 
     /// Starts a relay. Dropping the result kills it.
-    fn relay(&self) -> Process {
+    fn start_relay(&self) -> Process {
         Process::spawn(&mut self.command("relay"))
     }
 
-    /// Returns the command that deploys the module to all partitions. Each version has a different hash.
+    /// Writes a version of the module to a file, and returns the command that deploys it to all partitions. The
+    /// versions differ only in a custom section at the end, which gives each a different hash.
     fn deployment(&self, version: u8) -> Command {
         // The section's id and size, the name `v` with its length, and one byte of content.
         let custom_section = [0, 3, 1, b'v', version];
@@ -114,7 +121,7 @@ impl Bank {
     }
 
     /// Returns the number of different modules that are active.
-    fn versions(&self) -> usize {
+    fn count_active_versions(&self) -> usize {
         let active = |cluster: &Cluster| {
             let list = succeed(&mut cluster.quorate_command(&["module", "list", "-o", "json"]));
             serde_json::from_str::<Value>(&list).unwrap()["active"].to_string()
@@ -122,20 +129,21 @@ impl Bank {
         self.clusters.iter().map(active).collect::<BTreeSet<_>>().len()
     }
 
-    /// Kills a deployment after its first activation, so that the partitions run two versions. Tries again if the
-    /// deployment has finished anyway. Returns the new version.
+    /// Kills a deployment once it has activated the module in one partition, so that the partitions run two versions.
+    /// Tries again if the deployment has finished anyway. Returns the new version.
     async fn interrupt_deployment(&self) -> u8 {
         for version in 1..10 {
             let (deployment, lines) = Process::with_log(self.deployment(version));
-            let activation = move || {
+            let wait_for_first_activation = move || {
                 lines
                     .iter()
                     .inspect(|line| println!("{line}"))
                     .any(|line| line.contains("is active since"))
             };
-            assert!(tokio::task::spawn_blocking(activation).await.unwrap());
+            assert!(tokio::task::spawn_blocking(wait_for_first_activation).await.unwrap());
+            // This kills the process.
             drop(deployment);
-            if self.versions() == 2 {
+            if self.count_active_versions() == 2 {
                 return version;
             }
         }
@@ -214,14 +222,14 @@ impl Load {
             let from = random.usize(..ACCOUNTS);
             // A fifth of the receivers have no account, so their money must come back.
             let to = random.usize(..ACCOUNTS * 5 / 4);
-            let [sender, receiver] =
-                [from, to].map(|number| partition_of(&account(number), PARTITIONS));
-            if sender == receiver {
+            let partition = |number| partition_of(&account(number), PARTITIONS);
+            if partition(from) == partition(to) {
                 continue;
             }
             let amount = random.u64(1..100);
             transfer(client, &account(from), &account(to), amount).await;
-            if to < ACCOUNTS {
+            let receiver_exists = to < ACCOUNTS;
+            if receiver_exists {
                 self.balances.borrow_mut()[from] -= amount;
                 self.balances.borrow_mut()[to] += amount;
             }
@@ -236,8 +244,8 @@ impl Load {
     }
 }
 
-/// Kills the leader of each partition twice, and a relay each time. Halfway, it interrupts a deployment. Stops the
-/// load at the end.
+/// Goes through the partitions twice. Each round replaces one of the two relays, and kills and restarts the leader of
+/// one partition. The second pass runs after an interrupted deployment, with two versions. Stops the load at the end.
 async fn cause_faults(bank: &mut Bank, load: &Load) {
     let mut version = 0;
     for round in 0..2 * PARTITIONS as usize {
@@ -246,7 +254,7 @@ async fn cause_faults(bank: &mut Bank, load: &Load) {
             version = bank.interrupt_deployment().await;
         }
         // The assignment kills the old relay.
-        bank.relays[round % 2] = bank.relay();
+        bank.relays[round % 2] = bank.start_relay();
         let cluster = &mut bank.clusters[round % PARTITIONS as usize];
         let leader = cluster.wait_for_leader().await.unwrap();
         cluster.kill_node(leader).unwrap();
@@ -256,10 +264,10 @@ async fn cause_faults(bank: &mut Bank, load: &Load) {
     }
 
     // Repeating the interrupted deployment brings all partitions to one version.
-    assert_eq!(bank.versions(), 2);
+    assert_eq!(bank.count_active_versions(), 2);
     let mut deployment = bank.deployment(version);
     tokio::task::spawn_blocking(move || succeed(&mut deployment)).await.unwrap();
-    assert_eq!(bank.versions(), 1);
+    assert_eq!(bank.count_active_versions(), 1);
     load.wait_for_progress().await;
     load.is_running.set(false);
 }
@@ -282,7 +290,7 @@ async fn money_outlives_killed_leaders_and_relays_and_an_interrupted_deployment(
     for (number, expected) in load.balances.take().into_iter().enumerate() {
         assert_eq!(balance(&client, &account(number)).await, expected, "account {number}");
     }
-    bank.wait_for_list(0, "healthy").await;
+    bank.wait_for_list(HEALTHY, "healthy").await;
     for cluster in &bank.clusters {
         cluster.equal_hash().await.unwrap();
     }
@@ -314,14 +322,15 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     succeed(restore.env("QUORATE_NODE__DATA_DIR", data.path().join("node-1")));
     let settings = Settings { nodes: 1, data: Some(data.path().to_owned()), ..settings() };
     bank.clusters[1] = Cluster::start_with(settings).await.unwrap();
-    bank.list_clusters();
+    bank.list_clusters_and_restart_relays();
 
-    // Although no message waits, two pairs stop: from 1 to 2, whose receiver was restored, and from 2 to 3, whose
-    // sender was restored.
+    // Partition 2 has forgotten the second exchange, so it disagrees with its peers about which messages were sent.
+    // That stops two pairs, although no message waits: the one from 1 to 2, and the one from 2 to 3.
     for receiver in [2, 3] {
-        bank.wait_for_list(5, &format!("the messages to self {receiver} have stopped")).await;
+        bank.wait_for_list(UNHEALTHY, &format!("the messages to self {receiver} have stopped"))
+            .await;
     }
-    bank.wait_for_list(5, "restored").await;
+    bank.wait_for_list(UNHEALTHY, "restored").await;
     let status = succeed(&mut bank.clusters[0].quorate_command(&["cluster", "status"]));
     assert!(status.contains("the receiver was restored from an older backup"), "{status}");
 
@@ -329,11 +338,12 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
     transfer(&client, &first, &third, 1000).await;
+    // Partition 3 has got 1 from each of the two exchanges. Partition 2 has kept the 99 of only the first.
     let has_arrived = async || (balance(&client, &third).await == DEPOSIT + 1002).then_some(());
     wait_for("the other pairs go on", has_arrived).await.unwrap();
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);
 
-    // After the operator resumes both pairs, the waiting message and a third exchange arrive.
+    // The operator resumes each pair at its sender. Then the waiting 10 and a third exchange arrive.
     for (sender, partition) in [(&first, 2), (&restored, 3)] {
         let resume = json!({ "quorate.resume": { "service": "self", "partition": partition } });
         call(&client, sender, resume).await;
@@ -341,7 +351,7 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     exchange(&client).await;
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99 + 10 + 99);
     assert_eq!(balance(&client, &third).await, DEPOSIT + 1003);
-    bank.wait_for_list(0, "healthy").await;
+    bank.wait_for_list(HEALTHY, "healthy").await;
 }
 
 /// An earlier version of the bank, which has no outbox.
@@ -387,7 +397,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     let run =
         |line: &str| succeed(&mut bank.command(&format!("--service bank {line} --timeout 5m")));
 
-    // Admit the relay. Deploy the old module first, so that a rollback returns to it.
+    // Give the relay an identity in each cluster. Deploy the old module first, so that a rollback returns to it.
     for (number, cluster) in (1..).zip(&bank.clusters) {
         let out = cluster.folder().join("relay");
         run(&format!("--partition {number} access add relay --out {}", out.display()));
@@ -403,15 +413,16 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     run("call deposit account=alice amount=9");
     run("call transfer from=alice to=carol amount=4");
 
-    // The relay may read the waiting messages, but the operator may not.
+    // The query `quorate.batch` reads waiting messages. The relay may send it, but the operator is refused.
     let batch = r#"{"quorate.batch":{"service":"self","partition":0,"limit":1}}"#;
     let query = format!("--service bank --partition 1 query {batch}");
     assert_eq!(bank.command(&query).output().unwrap().status.code(), Some(1));
     succeed(&mut bank.command(&format!("--services relay.toml {query}")));
 
-    // The rollback strands the message. Both the list and the cluster's status say so.
+    // After the rollback, the module has no outbox, so nobody can read the message. Both the list and the cluster's
+    // status say so.
     run("--partition 1 module rollback --break-clients --force");
-    bank.wait_for_list(5, "the active module has no outbox").await;
+    bank.wait_for_list(UNHEALTHY, "the active module has no outbox").await;
     let sender = &bank.clusters[0];
     let via = ["--via", &sender.admin_address(sender.ids()[0]).to_string(), "cluster", "status"];
     let status = succeed(&mut sender.quorate_command(&via));
@@ -425,7 +436,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
         async || lines.try_iter().any(|line| line.contains("bank 1 of 2: messages wait, but"));
     wait_until("the relay warns", warns).await;
     // `expected` has the gauge of each sending partition: 1 for up, and 0 for down.
-    let senders_up = async |expected: [u8; 2]| {
+    let are_senders_up = async |expected: [u8; 2]| {
         let mut stream = TcpStream::connect(address).unwrap();
         let mut metrics = String::new();
         write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
@@ -434,11 +445,11 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
             .zip(expected)
             .all(|(number, up)| metrics.contains(&format!("from_partition=\"{number}\"}} {up}")))
     };
-    wait_until("the relay has asked both", async || senders_up([0, 1]).await).await;
+    wait_until("the relay has asked both", async || are_senders_up([0, 1]).await).await;
 
     // Once the module has its outbox again, the message arrives.
     succeed(bank.deployment(0).arg("--break-clients"));
     wait_until("the money arrives", async || run("query balance account=carol").trim() == "4")
         .await;
-    assert!(senders_up([1, 1]).await);
+    assert!(are_senders_up([1, 1]).await);
 }

@@ -1,4 +1,7 @@
 //! Runs a compiled module that migrates its data in steps, in the simulator.
+//!
+//! The test builds three versions of a module with prices: `one.wasm` stores euros, `two.wasm` migrates them to cents,
+//! and `unfit.wasm` fails in that migration. `quorate module run` then plays a script of commands and upgrades.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -8,9 +11,12 @@ use serde_json::json;
 
 use super::{CrateDir, quorate, succeeded, target_dir};
 
+/// The number of products, whose names are numbers. Product 7 costs 7 euros. A migration step converts 1000 prices, so
+/// a migration takes three steps.
 const NAMES: u64 = 2500;
 
-/// Returns the source of a module with prices by name: in euros, from version 2 on in cents.
+/// Returns the source of a module with prices by name. Its only command creates the given number of products, and its
+/// query returns a price. `migration` is empty, or the result of [`migrations`].
 fn source(version: u32, migration: &str) -> String {
     format!(
         r#"//! Prices.
@@ -80,28 +86,31 @@ fn build(folder: &Path, source: &str, file: &str) {
     fs::copy(target_dir().join("counter.wasm"), folder.join(file)).unwrap();
 }
 
+/// Returns the script for `quorate module run`, with one line of JSON for each action.
 fn script() -> String {
     let mut script = String::new();
     let mut step = |step: serde_json::Value| writeln!(script, "{step}").unwrap();
-    let is = |name: u64, price: u64| {
+    let expect_price = |name: u64, price: u64| {
         json!({ "query": {
             "payload": { "json": format!("{name:05}") },
             "expect": { "json": price },
         } })
     };
+    // Create all products.
     step(json!({ "session": { "name": "a" } }));
     step(json!({ "command": { "by": "a", "payload": { "json": NAMES } } }));
-    // The third step fails, so the first two are undone.
+    // The third step of the migration fails, so the first two are undone.
     step(json!({ "upgrade": { "file": "unfit.wasm", "fails": true } }));
-    step(is(7, 7));
-    step(is(2400, 2400));
+    step(expect_price(7, 7));
+    step(expect_price(2400, 2400));
+    // Migrate to cents and back. Check the prices at the borders of the steps.
     step(json!({ "upgrade": { "file": "two.wasm" } }));
     for name in [0, 999, 1000, 2000, NAMES - 1] {
-        step(is(name, 100 * name));
+        step(expect_price(name, 100 * name));
     }
     step(json!({ "upgrade": { "file": "one.wasm" } }));
     for name in [0, 999, 1000, 2000, NAMES - 1] {
-        step(is(name, name));
+        step(expect_price(name, name));
     }
     script
 }

@@ -1,4 +1,6 @@
-//! Saves files while `quorate dev --watch` runs.
+//! Tests `quorate dev --watch`, the *loop* that builds and deploys a module whenever a file is saved.
+//!
+//! Each test creates a crate from a template, edits its source, and reads what the loop prints.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -18,7 +20,7 @@ const DEPLOYED: &str = "built and deployed";
 const NOT_DEPLOYED: &str = "not deployed";
 
 /// A running `quorate dev --watch`. It is killed if the test fails.
-struct Loop {
+struct WatchLoop {
     child: Process,
     /// Standard output and standard error.
     lines: Receiver<String>,
@@ -26,7 +28,7 @@ struct Loop {
     endpoint: String,
 }
 
-impl Loop {
+impl WatchLoop {
     fn start(folder: &Path, flags: &[&str]) -> Self {
         let port = free_ports().to_string();
         let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -36,9 +38,12 @@ impl Loop {
         Self { child, lines, folder: folder.into(), endpoint: format!("tcp://127.0.0.1:{port}") }
     }
 
-    /// Returns the further output, up to the line with `text`.
+    /// Returns the next lines of output, up to the line with `text`. Fails if the result of a build comes first,
+    /// because the line would then never come.
     #[track_caller]
     fn read_until(&self, text: &str) -> String {
+        // "ready" follows the first deployment, and "Compiling" begins the build after a deployment.
+        let may_follow_deployment = ["ready", "Compiling"].contains(&text);
         let mut output = String::new();
         loop {
             let line = self.lines.recv_timeout(DEADLINE);
@@ -47,24 +52,22 @@ impl Loop {
             if line.contains(text) {
                 return output;
             }
-            assert!(
-                !line.contains(DEPLOYED) || ["ready", "Compiling"].contains(&text),
-                "no `{text}` in:\n{output}"
-            );
+            assert!(!line.contains(DEPLOYED) || may_follow_deployment, "no `{text}` in:\n{output}");
             assert!(!line.contains(NOT_DEPLOYED), "no `{text}` in:\n{output}");
         }
     }
 
-    /// Replaces a text in the module's source, by a rename.
+    /// Replaces a string in the module's source. Saves the file by a rename, as editors do.
     fn edit(&self, old: &str, new: &str) {
-        let (file, saved) = (self.folder.join("src/lib.rs"), self.folder.join("src/lib.rs.new"));
+        let file = self.folder.join("src/lib.rs");
+        let temporary = self.folder.join("src/lib.rs.new");
         let source = fs::read_to_string(&file).unwrap();
         assert!(source.contains(old), "{old}");
-        fs::write(&saved, source.replace(old, new)).unwrap();
-        fs::rename(saved, file).unwrap();
+        fs::write(&temporary, source.replace(old, new)).unwrap();
+        fs::rename(temporary, file).unwrap();
     }
 
-    /// Returns the answer or the error.
+    /// Runs a command of the CLI against the cluster. Returns its answer or its error.
     fn ask(&self, arguments: &[&str]) -> String {
         let options = ["--endpoints", &self.endpoint, "--timeout", "60s"];
         let output = quorate(&self.folder, &[arguments, &options].concat());
@@ -90,36 +93,43 @@ fn append(file: PathBuf, text: &str) {
 fn saved_file_is_built_and_deployed_over_the_data() {
     let dir = CrateDir::create("seats");
     let path = |file: &str| dir.folder.join(file);
+
+    // Ask for a generated client, and start with a compile error. The cluster is ready once the error is removed.
     append(path("Cargo.toml"), "\n[package.metadata.quorate]\nclients = [\"web/seats.ts\"]\n");
     append(path("src/lib.rs"), "\nconst _: u8 = \"mistake\";\n");
-    let dev = Loop::start(&dir.folder, &[]);
+    let dev = WatchLoop::start(&dir.folder, &[]);
     let output = dev.read_until(NOT_DEPLOYED);
     assert!(output.contains("mismatched types") && output.contains("src/lib.rs:"), "{output}");
     dev.edit("const _: u8 = \"mistake\";", "");
     dev.read_until("ready");
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("class NoSuchSeatError"));
+
+    // Book a seat, in a session. The only long word in the output of `session new` is its `ID:SECRET`.
     let session = dev.ask(&["session", "new"]);
     let session = session.split_whitespace().find(|word| word.len() > 64).unwrap();
     let session = session.rsplit('=').next().unwrap();
     dev.ask(&["call", "hold", "seat=A1", "--session", session]);
     dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
 
+    // An edit takes effect, and the booking stays.
     let start = Instant::now();
     dev.edit("there is no seat", "we lack seat");
     dev.read_until(DEPLOYED);
     let answer = dev.ask(&["query", "seat", "seat=Z9"]);
-    // The test runner captures `eprintln!`, but not this.
+    // Show the time even if the test passes. The test runner would capture `eprintln!`.
     let _ = writeln!(io::stderr(), "from saving to the first answer: {:?}", start.elapsed());
     assert!(answer.contains(r#"we lack seat Z9 (no-such-seat {"seat":"Z9"})"#), "{answer}");
     assert_eq!(dev.ask(&["query", "booked", "name=Ann"]), r#"["A1"]"#);
 
-    // The second save comes during the build.
+    // A second save during a build is not lost: the loop deploys until the query has its last name.
     dev.edit("fn booked(", "fn early(");
     dev.read_until("Compiling");
     dev.edit("fn early(", "fn seats_of(");
     while dev.ask(&["query", "seats-of", "name=Ann"]) != r#"["A1"]"# {
         dev.read_until(DEPLOYED);
     }
+
+    // The loop shows the log line, the panic and the backtrace of a module that traps.
     dev.edit(
         "Err(SeatError::NotHeld.into())",
         r#"{ log!(cx, Level::Warn, "odd"); panic!("boom") }"#,
@@ -128,6 +138,7 @@ fn saved_file_is_built_and_deployed_over_the_data() {
         dev.read_until(DEPLOYED);
     }
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("seatsOf"));
+    // Read up to the frame of the backtrace that has panicked. The crate is called `counter`, whatever its template.
     let mut output = String::new();
     while !output.contains("counter::end_hold\n") {
         output += &(dev.lines.recv_timeout(DEADLINE).unwrap() + "\n");
@@ -135,13 +146,14 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     assert_eq!(output.matches("warn: odd").count(), 1, "{output}");
     assert!(output.contains("panicked at src/lib.rs:") && output.contains(": boom"), "{output}");
 
-    // This build would never end.
+    // This build would never end. Stopping the loop must kill it.
     fs::write(path("build.rs"), "fn main() { loop { std::thread::park() } }").unwrap();
     dev.read_until("Compiling");
     dev.stop();
 }
 
-/// A module with the codec Postcard, and two large collections. The table comes first.
+/// A module with the binary codec Postcard. `Fill(n)` adds 2000 rows to each of its two collections, and its query says
+/// whether it has any data. A check of the data reaches `NOTES` only after all of `ITEMS`.
 const STOCK: &str = r#"
 use quorate_guest::prelude::*;
 use quorate_guest::Postcard;
@@ -192,11 +204,13 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
     let dir = CrateDir::create("empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
     let flags = ["--nodes", "1", "--data-dir", "data"];
-    let dev = Loop::start(&dir.folder, &flags);
+    let dev = WatchLoop::start(&dir.folder, &flags);
     dev.read_until(DEPLOYED);
 
+    // A rename with an alias breaks no client. A new first variant does, because Postcard encodes variants by position.
     dev.edit("{ Fill(u32) }", r#"{ #[serde(alias = "Fill")] Add(u32) }"#);
     dev.edit("Command::Fill", "Command::Add");
+    // A build between the two edits fails. "deployed" matches both results, so this reads past such a failure.
     let mut output = String::new();
     while !output.contains(DEPLOYED) {
         output += &dev.read_until("deployed");
@@ -209,12 +223,14 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
         "{output}"
     );
 
+    // Store 60,000 rows in each collection.
     for part in 0..30 {
         assert_eq!(dev.ask(&["call", &format!(r#"{{"Fill":{part}}}"#)]), "null");
     }
-    // A new index is filled by the deployment, so the check must not miss its entries.
+    // A renamed index is empty at first. The deployment fills it, so its check of the data must accept that.
     dev.edit("\"items-by-size\"", "\"by-size\"");
     dev.read_until(DEPLOYED);
+    // The stored notes lack this new field, so the module is refused.
     dev.edit("text: String", "text: String, author: String");
     let output = dev.read_until(NOT_DEPLOYED);
     assert!(output.contains("missing field `author`"), "{output}");
@@ -228,9 +244,10 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
 fn loop_starts_empty_if_the_user_has_agreed() {
     let dir = CrateDir::create("empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
-    let dev = Loop::start(&dir.folder, &["--nodes", "1", "--yes"]);
+    let dev = WatchLoop::start(&dir.folder, &["--nodes", "1", "--yes"]);
     dev.read_until(DEPLOYED);
     assert_eq!(dev.ask(&["call", r#"{"Fill":0}"#]), "null");
+    // There is no migration to this version. With `--yes`, the loop deletes the data instead.
     dev.edit("STATE_VERSION: u32 = 1", "STATE_VERSION: u32 = 2");
     assert!(dev.read_until(DEPLOYED).contains("module-state-version"));
     assert_eq!(dev.ask(&["query", "null"]), "false");

@@ -1,6 +1,17 @@
-//! Commands, queries and requests from the cluster.
+//! Tests of commands, queries, and *requests*, which are messages from the module to the client.
+//!
+//! Each test plays the nodes for a [`TestSession`], which has no sockets and a simulated clock. Its numbers are ids:
+//!
+//! - `command(4, 2, ..)` is the message for command 4, while 2 is the smallest id without an outcome.
+//! - `succeed(1)` and `answer(1, ..)` let the node answer command 1, and `applied(1)` is what its caller then gets.
+//! - `grant(2)` and `reconnect(B, 2)` grant the session, and say that the cluster has executed the commands up to 2.
+//!
+//! A command is sent, and gets its id, only when the test calls `sent()` or `sent_ids()`. The client *voids* a refused
+//! command: it gives up the id, so that the cluster accepts later ones.
 
 use super::*;
+
+const NO_IDS: [u64; 0] = [];
 
 #[test]
 fn commands_have_ids_without_gaps_and_name_the_lowest_pending() {
@@ -62,13 +73,14 @@ fn out_of_order_commands_are_sent_again_at_once_and_then_after_a_pause() {
     let _calls: Vec<_> = (0..5).map(|_| test.call(b"x")).collect();
     assert_eq!(test.sent_ids(), [1, 2, 3, 4, 5]);
     test.succeed(1);
+    // Command 2 got lost, so the node refuses each later one. Only the first refusal causes an immediate resend.
     let expected = RequestId(2);
     test.answer(3, Outcome::OutOfOrder { expected });
     assert_eq!(test.sent_ids(), [2, 3, 4, 5]);
     test.answer(4, Outcome::OutOfOrder { expected });
     test.answer(5, Outcome::OutOfOrder { expected });
-    assert_eq!(test.sent_ids(), [0_u64; 0]);
-    test.advance(Duration::from_millis(125));
+    assert_eq!(test.sent_ids(), NO_IDS);
+    test.advance(FIRST_BACKOFF_MAX);
     assert_eq!(test.sent_ids(), [2, 3, 4, 5]);
 }
 
@@ -83,13 +95,15 @@ fn many_refusals_cause_one_pause_and_pauses_grow() {
         for id in 2..=4 {
             test.answer(id, refusal.clone());
         }
-        assert_eq!(test.sent_ids(), [0_u64; 0]);
+        assert_eq!(test.sent_ids(), NO_IDS);
         let start = test.now;
-        let until = test.session.commands.wake_at(true).unwrap();
+        let is_connected = true;
+        let until = test.session.commands.wake_at(is_connected).unwrap();
         test.advance(until - start);
         pauses.push(until - start);
         assert_eq!(test.sent_ids(), [2, 3, 4]);
     }
+    // The backoff doubles, with a jitter of 25 %.
     for (pause, base) in pauses.iter().zip([100, 200, 400]) {
         let base = Duration::from_millis(base);
         assert!(*pause >= base.mul_f64(0.75) && *pause <= base.mul_f64(1.25), "{pauses:?}");
@@ -102,6 +116,7 @@ fn many_refusals_cause_one_pause_and_pauses_grow() {
 #[test]
 fn overloaded_command_without_a_caller_does_not_block_the_next_one() {
     let mut test = TestSession::connected();
+    // A call that is dropped before it is sent uses no id.
     drop(test.call(b"grow"));
     let mut abandoned = test.call(b"grow");
     assert_eq!(test.sent(), [command(1, 1, b"grow")]);
@@ -109,6 +124,8 @@ fn overloaded_command_without_a_caller_does_not_block_the_next_one() {
     test.advance(CALL_TIMEOUT);
     let request_id = RequestId(1);
     assert_eq!(abandoned.try_recv(), Ok(Err(CallError::OutcomeUnknown { request_id })));
+
+    // Command 1 is sent again, and refused again. Its caller has gone by now, so the client voids it.
     let mut delete = test.call(b"delete");
     test.sent();
     test.answer(1, Outcome::Overloaded { retry_after_ms: 0 });
@@ -173,7 +190,7 @@ fn outcome_can_be_fetched_after_the_deadline() {
     let _call = test.call(b"b");
     assert_eq!(test.sent(), [command(1, 1, b"a"), command(2, 1, b"b")]);
     test.succeed(1);
-    // A call that was dropped before does not use up the outcome.
+    // The outcome can be fetched once. A caller that has already stopped waiting does not use it up.
     let (reply, receiver) = oneshot::channel();
     drop(receiver);
     let request_id = RequestId(1);
@@ -191,6 +208,7 @@ fn unclaimed_outcomes_are_limited() {
     assert_eq!(test.sent_ids().len(), 300);
     drop(calls);
     (1..=300).for_each(|id| test.succeed(id));
+    // The client keeps the newest 256 outcomes, which are 45 to 300.
     let lost = |id| Err(CallError::OutcomeLost { request_id: RequestId(id) });
     let expected = [
         (44, lost(44)),
@@ -198,6 +216,7 @@ fn unclaimed_outcomes_are_limited() {
         (300, applied(300)),
         // Each outcome can be fetched once.
         (45, lost(45)),
+        // No command has had this id.
         (301, Err(CallError::NotApplied { reason: NotAppliedReason::Void })),
     ];
     for (id, outcome) in expected {
@@ -213,11 +232,13 @@ fn pending_calls_are_limited() {
     let bytes_max = COMMAND_BYTES_MAX;
     let too_large = NotAppliedReason::TooLarge { bytes, bytes_max };
     assert_eq!(test.call(&vec![0; bytes]).try_recv(), error(too_large));
+    // Four of the largest commands reach the limit on pending bytes.
     let full: Vec<_> = (0..4).map(|_| test.call(&vec![0; bytes_max])).collect();
     assert_eq!(test.call(b"x").try_recv(), error(NotAppliedReason::TooManyPending));
     assert_eq!(test.sent_ids(), [1, 2, 3, 4]);
     drop(full);
     (1..=4).for_each(|id| test.succeed(id));
+    // The number of calls is limited too, for commands and for queries.
     let _calls: Vec<_> = (0..SESSION_PENDING_MAX).map(|_| test.call(b"")).collect();
     assert_eq!(test.call(b"").try_recv(), error(NotAppliedReason::TooManyPending));
     let _queries: Vec<_> = (0..SESSION_PENDING_MAX).map(|_| test.query()).collect();
@@ -267,11 +288,13 @@ fn reconnect_repeats_the_acknowledgement() {
         payload: vec![],
     };
     let deliver = |id| SessionAction::Deliver { id: RequestId(id), created_at: 5, payload: vec![] };
+    // Request 3 comes out of order, and request 1 comes twice. Only 1 and 2 are delivered.
     for id in [1, 3, 2, 1] {
         test.receive(request(id));
     }
     assert_eq!(test.actions(), [deliver(1), deliver(2)]);
     assert_eq!(test.sent(), []);
+    // An acknowledgement covers all earlier requests, so that of 2 must wait for 1.
     test.event(SessionEvent::RequestHandled(RequestId(2)));
     assert_eq!(test.sent(), []);
     test.event(SessionEvent::RequestHandled(RequestId(1)));
@@ -279,6 +302,7 @@ fn reconnect_repeats_the_acknowledgement() {
     assert_eq!(test.sent(), acknowledge);
     test.reconnect(B, 0);
     assert_eq!(test.sent(), acknowledge);
+    // A repeated request is not delivered again, but acknowledged again.
     test.receive(request(2));
     assert_eq!((test.actions(), test.sent()), (vec![], acknowledge.to_vec()));
 }

@@ -3,8 +3,25 @@
 //! Each test plays the nodes for a [`TestSession`], which has no sockets and a simulated clock. The
 //! session knows the endpoints `A` and `B`. `actions()` and `sent()` return what it has done since the
 //! last call.
+//!
+//! - `session_nonce()` lets the client ask for the session, and returns the nonce that an answer must repeat.
+//! - `grant(n)` grants the session, and says that the cluster has executed the commands up to id `n`.
+//! - `command(2, 1, ..)` is the message for command 2, while 1 is the smallest id without an outcome.
+//!
+//! Each grant raises the session's *generation*, and closes the previous connection as `Superseded`. A test raises
+//! `generation` itself to imitate a grant that this client has not seen. Such a *takeover* ends the session if it comes
+//! from another process. It does not if it may come from an earlier, unanswered attempt of this client.
 
 use super::*;
+
+/// The longest wait at a follower for a new leader: 1 s, with a jitter of up to 25 %.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_millis(1250);
+/// The longest delay before the client connects to a leader that a follower has announced.
+const FOLLOW_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The timeout for opening a connection, in the first round through the endpoints.
+const FIRST_OPEN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The generation at which an earlier process has left the session that a test resumes. Any number will do.
+const EARLIER_GENERATION: u64 = 16;
 
 #[test]
 fn client_follows_the_named_leader() {
@@ -13,23 +30,25 @@ fn client_follows_the_named_leader() {
     assert_eq!(test.actions(), [SessionAction::Connect("tcp://c:1".into())]);
     let nonce = test.session_nonce();
     // An answer to an earlier request for the session is ignored.
-    test.reject(Nonce::new(nonce.get() ^ 1).unwrap(), RejectReason::NotLeader);
+    let different_nonce = Nonce::new(nonce.get() ^ 1).unwrap();
+    test.reject(different_nonce, RejectReason::NotLeader);
     assert_eq!(test.actions(), []);
     test.reject(nonce, RejectReason::NotLeader);
     assert_eq!(test.actions(), []);
-    // This node does not hear of a leader.
-    test.advance(Duration::from_millis(1250));
+    // This node announces no leader, so the client tries the next one.
+    test.advance(FOLLOWER_WAIT_MAX);
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     test.grant(0);
     assert_eq!(test.sent_ids(), [1]);
 }
 
-/// During an election, clients would otherwise connect to all nodes again and again.
+/// During an election, clients would otherwise keep reconnecting to all nodes.
 #[test]
 fn client_waits_at_a_follower_until_there_is_a_new_leader() {
     let mut test = TestSession::new();
     let _connect = test.connect();
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
+    // `A` names `B` as the leader, but `B` cannot be reached. When `A` names it again, the client stays at `A`.
     let names_dead_leader = |nonce| ServerMessage::SessionRejected {
         nonce,
         reason: RejectReason::NotLeader,
@@ -40,24 +59,25 @@ fn client_waits_at_a_follower_until_there_is_a_new_leader() {
     test.receive(names_dead_leader(nonce));
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     test.event(SessionEvent::ConnectionLost(None));
-    test.advance(Duration::from_millis(125));
+    test.advance(FIRST_BACKOFF_MAX);
     assert_eq!(test.actions(), [SessionAction::Disconnect, SessionAction::Connect(A.into())]);
     let nonce = test.session_nonce();
     test.receive(names_dead_leader(nonce));
     assert_eq!(test.actions(), []);
 
-    let leads = |client: &str| ServerMessage::TopologyChanged {
+    // `A` announces a new leader, and the client follows it after a short delay.
+    let announces_leader = |client: &str| ServerMessage::TopologyChanged {
         leader: Some(NodeId(2)),
         members: vec![member(client)],
     };
-    test.receive(leads("tcp://c:1"));
+    test.receive(announces_leader("tcp://c:1"));
     assert_eq!(test.actions(), [SessionAction::Disconnect]);
-    test.advance(Duration::from_millis(100));
+    test.advance(FOLLOW_DELAY_MAX);
     assert_eq!(test.actions(), [SessionAction::Connect("tcp://c:1".into())]);
     // If the node itself becomes the leader, the client asks again over the same connection.
     let nonce = test.session_nonce();
     test.reject(nonce, RejectReason::NotLeader);
-    test.receive(leads("tcp://c:1"));
+    test.receive(announces_leader("tcp://c:1"));
     assert_eq!(test.actions(), []);
     assert!(matches!(test.sent()[..], [ClientMessage::CreateSession { .. }]));
 }
@@ -74,6 +94,7 @@ fn refusal_of_a_killed_leader_causes_no_pause() {
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     let source = std::sync::Arc::new(std::io::Error::from(std::io::ErrorKind::ConnectionRefused));
     let refused = crate::TransportError { endpoint: B.into(), source };
+    // The port of the named leader is closed. The client returns to `A` at once.
     test.event(SessionEvent::ConnectionLost(Some(refused)));
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
 }
@@ -85,12 +106,12 @@ fn client_pauses_after_all_endpoints_failed() {
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
     test.event(SessionEvent::ConnectionLost(None));
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
-    test.advance(Duration::from_millis(500));
+    test.advance(FIRST_OPEN_TIMEOUT);
     assert_eq!(test.actions(), [SessionAction::Disconnect]);
     assert!(matches!(test.session.phase, SessionPhase::Pausing { .. }));
-    test.advance(Duration::from_millis(125));
+    test.advance(FIRST_BACKOFF_MAX);
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
-    // The client has more patience with each round.
+    // The timeout for opening a connection doubles with each round, so it is now one second.
     test.advance(Duration::from_millis(999));
     assert_eq!(test.actions(), []);
     test.advance(Duration::from_millis(1));
@@ -103,6 +124,7 @@ fn client_pauses_after_all_endpoints_failed() {
 /// Otherwise the session could expire while the client pauses, although there is a new leader.
 #[test]
 fn pauses_are_short_compared_to_the_session_timeout() {
+    // A pause is at most a sixth of the session timeout, and at most 1 s. The jitter adds up to 25 %.
     for (timeout_ms, pause_max_ms) in [(30_000, 1_000), (3_000, 500)] {
         let mut test = TestSession::new();
         let _connect = test.connect();
@@ -116,6 +138,7 @@ fn pauses_are_short_compared_to_the_session_timeout() {
         });
         test.actions();
         let pause_max = Duration::from_millis(pause_max_ms).mul_f64(1.25);
+        // In each round, both endpoints fail. The backoff grows, but never beyond `pause_max`.
         for _ in 0..10 {
             test.event(SessionEvent::ConnectionLost(None));
             assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
@@ -133,7 +156,7 @@ fn session_is_created_again_with_the_same_key_and_a_new_nonce() {
     let _connect = test.connect();
     test.event(SessionEvent::ConnectionOpened);
     let first = test.sent();
-    test.advance(Duration::from_secs(5));
+    test.advance(ATTEMPT_TIMEOUT);
     test.event(SessionEvent::ConnectionOpened);
     let second = test.sent();
     let (
@@ -158,17 +181,18 @@ fn takeover_by_another_process_ends_the_session() {
 fn takeover_by_a_late_attempt_of_this_client_does_not_end_the_session() {
     let mut test = TestSession::connected();
     test.event(SessionEvent::ConnectionLost(None));
+    // This attempt gets no answer, so the client gives it up, and connects again after a pause.
     test.session_nonce();
-    // This attempt gets no answer. It may still reach the node, and replace the next connection.
-    test.advance(Duration::from_secs(5));
-    test.advance(Duration::from_millis(125));
+    test.advance(ATTEMPT_TIMEOUT);
+    test.advance(FIRST_BACKOFF_MAX);
     assert!(matches!(test.actions().last(), Some(SessionAction::Connect(_))));
     test.grant(0);
+    // The first attempt reaches the node after all, and replaces the new connection.
     test.generation += 1;
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.state(), ConnectionState::Connecting);
     // The late attempt has arrived, so the next takeover is another process.
-    test.advance(Duration::from_millis(250));
+    test.advance(2 * FIRST_BACKOFF_MAX);
     test.grant(0);
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.end(), Some(SessionEndReason::Superseded));
@@ -179,9 +203,10 @@ fn late_attempt_to_resume_a_session_does_not_end_it() {
     let mut test = TestSession::resumed();
     let _connect = test.connect();
     test.session_nonce();
-    test.advance(Duration::from_secs(5));
-    test.generation = 16;
+    test.advance(ATTEMPT_TIMEOUT);
+    test.generation = EARLIER_GENERATION;
     test.grant(41);
+    // The unanswered first attempt reaches the node after all.
     test.generation += 1;
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.state(), ConnectionState::Connecting);
@@ -193,8 +218,9 @@ fn rejected_attempt_does_not_hide_a_takeover() {
     let _connect = test.connect();
     let nonce = test.session_nonce();
     test.reject(nonce, RejectReason::NotLeader);
-    test.advance(Duration::from_millis(1250));
+    test.advance(FOLLOWER_WAIT_MAX);
     test.grant(0);
+    // The first attempt was answered, so it cannot arrive late. This takeover must come from another process.
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.end(), Some(SessionEndReason::Superseded));
 }
@@ -202,7 +228,8 @@ fn rejected_attempt_does_not_hide_a_takeover() {
 #[test]
 fn use_by_another_process_makes_outcomes_unknown() {
     let (mut test, mut call) = TestSession::with_sent_command();
-    // Another process has used the session, and its first command has the same id.
+    // Another process has used the session meanwhile, and the cluster has executed a command with id 1. The client
+    // cannot tell whether that was its own command, or one of the other process.
     test.generation += 1;
     test.reconnect(B, 1);
     let lost = CallError::OutcomeLost { request_id: RequestId(1) };
@@ -253,6 +280,7 @@ fn client_leaves_a_silent_node_before_the_session_expires() {
     let mut test = TestSession::connected();
     let start = test.now;
     let mut timestamps = vec![];
+    // Answer nothing, and collect the keep-alives until the client gives up on the node.
     while test.session.state() == ConnectionState::Connected && test.actions().is_empty() {
         test.advance_to_next_timer();
         for message in test.sent() {
@@ -260,6 +288,7 @@ fn client_leaves_a_silent_node_before_the_session_expires() {
             timestamps.push(timestamp);
         }
     }
+    // Two keep-alives went unanswered, in less than half of the session timeout.
     assert_eq!(timestamps, [1, 2]);
     assert!(test.now - start < Duration::from_secs(15));
 }
@@ -267,6 +296,8 @@ fn client_leaves_a_silent_node_before_the_session_expires() {
 #[test]
 fn unanswered_command_is_sent_again_although_the_node_answers_keep_alives() {
     let (mut test, _call) = TestSession::with_sent_command();
+    // While the node owes an answer, each second of silence causes a keep-alive. Their timestamps count from 1. After
+    // ten seconds, which is `REQUEST_TIMEOUT`, the command is sent again.
     for timestamp in 1..10 {
         test.advance(Duration::from_millis(999));
         assert_eq!(test.sent(), []);
@@ -290,6 +321,7 @@ fn disconnect_fails_calls_and_keeps_the_session() {
     assert_eq!(sent.try_recv(), Ok(error(Some(RequestId(1)))));
     assert_eq!(unsent.try_recv(), Ok(error(None)));
     assert_eq!(test.session.state(), ConnectionState::Disconnected);
+    // A new call waits until the client connects again. Command 1 is then repeated, but the unsent `b` is gone.
     let _call = test.call(b"c");
     assert_eq!(test.sent(), []);
     test.connect();
@@ -326,7 +358,7 @@ fn resumed_session_continues_with_the_next_id() {
     let mut test = TestSession::resumed();
     let _connect = test.connect();
     let _call = test.call(b"a");
-    test.generation = 16;
+    test.generation = EARLIER_GENERATION;
     test.grant(41);
     assert_eq!(test.sent(), [command(42, 42, b"a")]);
 }
@@ -335,14 +367,16 @@ fn resumed_session_continues_with_the_next_id() {
 fn resumed_session_returns_the_outcomes_of_the_earlier_process() {
     let mut test = TestSession::resumed();
     let _connect = test.connect();
-    test.generation = 16;
+    test.generation = EARLIER_GENERATION;
     test.grant(41);
+    // The client asks for the outcome of command 41 with the message `Void`. That message cancels a command only if it
+    // was not executed. Otherwise the cluster answers with the stored outcome.
     let mut last = test.outcome(41);
     let request = RequestId(41);
     assert_eq!(test.sent(), [ClientMessage::Void { request, lowest_pending: request }]);
     test.succeed(41);
     assert_eq!(last.try_recv(), Ok(applied(41)));
-    // The cluster has not received the next one, so it is safe to call again.
+    // The cluster has not executed command 42, so it is safe to call again.
     let not_applied = CallError::NotApplied { reason: NotAppliedReason::Void };
     assert_eq!(test.outcome(42).try_recv(), Ok(Err(not_applied)));
     let _call = test.call(b"a");
@@ -355,12 +389,13 @@ fn cluster_without_an_acknowledged_command_ends_the_session() {
     test.succeed(1);
     test.event(SessionEvent::ConnectionLost(None));
     let nonce = test.session_nonce();
+    // The cluster has answered command 1, but now claims that it has executed none.
     test.receive(ServerMessage::SessionContinued {
         nonce,
         generation: Generation(2),
         last_executed: RequestId(0),
         highest_lowest_pending: RequestId(0),
-        timeout_ms: 30_000,
+        timeout_ms: SESSION_TIMEOUT_MS,
     });
     assert_eq!(test.session.end(), Some(SessionEndReason::HistoryLost));
 }
@@ -368,6 +403,8 @@ fn cluster_without_an_acknowledged_command_ends_the_session() {
 #[test]
 fn newest_request_lets_the_cluster_detect_lost_history() {
     let mut test = TestSession::connected();
+    // The module sends two requests to the client, and the first one again. The client names the newest when it
+    // reconnects.
     for (id, created_at) in [(1, 10), (2, 20), (1, 10)] {
         let request = RequestId(id);
         let payload = Vec::new();
@@ -388,6 +425,7 @@ fn invalid_frame_is_ignored() {
     let mut test = TestSession::connected();
     let mut call = test.call(b"a");
     test.sent();
+    // A truncated message, and an empty frame.
     test.event(SessionEvent::Received(b"zraft\x02\x06".to_vec()));
     test.event(SessionEvent::Received(vec![]));
     assert_eq!(test.actions(), []);

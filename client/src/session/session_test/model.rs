@@ -9,9 +9,15 @@ use std::collections::{BTreeMap, VecDeque};
 use super::*;
 
 const SEEDS: u64 = 300;
+/// The number of commands in each run.
 const CALLS: u64 = 60;
-/// Longest delay of a request for the session.
+/// A delayed message that is older than this is lost, unless it is a command. The client relies on such a limit for
+/// its requests for the session.
 const DELAY_MAX: Duration = Duration::from_secs(20);
+/// After the faults have stopped, all calls must end within this many steps.
+const STEPS_TO_FINISH_MAX: usize = 20_000;
+/// One hour. The model never lets the session expire.
+const LONG_SESSION_TIMEOUT_MS: u32 = 3_600_000;
 
 #[test]
 fn commands_are_executed_once_and_in_order_despite_network_faults() {
@@ -23,16 +29,19 @@ fn commands_are_executed_once_and_in_order_despite_network_faults() {
 /// Message on its way to the cluster, with the number of its connection.
 type Incoming = (u64, ClientMessage);
 
+/// One client, the model of the cluster, and the network between them. Each step lets one of them act, at random.
 struct RandomRun {
     seed: u64,
     randomness: SeededRandomness,
     test: TestSession,
     cluster: ClusterModel,
+    /// The payload of each call is its index here, which is called its *number*.
     calls: Vec<Call>,
     /// By the number of the call.
     outcomes: BTreeMap<u64, Result<AppliedCommand, CallError>>,
     /// Number of the newest connection.
     connection: u64,
+    /// The newest connection is still open.
     is_open: bool,
     /// By the number of the connection.
     opened_at: BTreeMap<u64, Instant>,
@@ -45,16 +54,27 @@ struct RandomRun {
 
 #[derive(Default)]
 struct ClusterModel {
+    /// From the first request to create the session. All repeats must have the same key.
     creation_key: Option<CreationKey>,
+    /// Rises each time a connection gets the session.
     generation: u64,
     /// Connection that serves the session.
     connection: u64,
     last_executed: u64,
+    /// The smallest id whose outcome the client still wants. Earlier responses are forgotten.
     lowest_pending: u64,
-    /// Payload, log index and outcome of each command, by id. There is no payload if it was voided.
-    responses: BTreeMap<u64, (Option<Vec<u8>>, u64, Outcome)>,
+    /// By the id of the command.
+    responses: BTreeMap<u64, StoredResponse>,
     /// Payloads of the executed commands.
     log: Vec<Vec<u8>>,
+}
+
+/// The answer to a command, which the cluster keeps for repeats.
+struct StoredResponse {
+    /// `None` if the client has *voided* the id, that is, given it up after a refusal.
+    payload: Option<Vec<u8>>,
+    log_index: u64,
+    outcome: Outcome,
 }
 
 impl ClusterModel {
@@ -68,7 +88,7 @@ impl ClusterModel {
                     session: SESSION,
                     secret: SECRET,
                     generation: Generation(self.generation),
-                    timeout_ms: 3_600_000,
+                    timeout_ms: LONG_SESSION_TIMEOUT_MS,
                 })
             }
             ClientMessage::ContinueSession { nonce, .. } => {
@@ -78,7 +98,7 @@ impl ClusterModel {
                     generation: Generation(self.generation),
                     last_executed: RequestId(self.last_executed),
                     highest_lowest_pending: RequestId(self.lowest_pending),
-                    timeout_ms: 3_600_000,
+                    timeout_ms: LONG_SESSION_TIMEOUT_MS,
                 })
             }
             ClientMessage::KeepAlive { timestamp } => {
@@ -94,11 +114,13 @@ impl ClusterModel {
         }
     }
 
+    /// Gives the session to a connection.
     fn bind(&mut self, connection: u64) {
         self.generation += 1;
         self.connection = connection;
     }
 
+    /// Handles a command, or a void if `payload` is `None`. Ignores a connection that no longer has the session.
     fn execute(
         &mut self,
         connection: u64,
@@ -113,10 +135,11 @@ impl ClusterModel {
         let answer = |commit_index, outcome| {
             Some(ServerMessage::CommandResponse { request, commit_index, outcome })
         };
-        if let Some((first, index, outcome)) = self.responses.get(&request.0) {
-            let is_same = payload.is_none() || first.is_none() || first.as_ref() == payload;
+        if let Some(stored) = self.responses.get(&request.0) {
+            let is_either_a_void = payload.is_none() || stored.payload.is_none();
+            let is_same = is_either_a_void || stored.payload.as_ref() == payload;
             assert!(is_same, "{request} came with two payloads");
-            return answer(Some(LogIndex(*index)), outcome.clone());
+            return answer(Some(LogIndex(stored.log_index)), stored.outcome.clone());
         }
         if request.0 < self.lowest_pending {
             return answer(None, Outcome::Evicted);
@@ -127,7 +150,7 @@ impl ClusterModel {
         }
         self.last_executed = request.0;
         self.lowest_pending = self.lowest_pending.max(lowest_pending.0);
-        self.responses = self.responses.split_off(&self.lowest_pending);
+        self.responses.retain(|id, _| *id >= self.lowest_pending);
         let outcome = match payload {
             Some(payload) => {
                 self.log.push(payload.clone());
@@ -135,9 +158,11 @@ impl ClusterModel {
             }
             None => Outcome::Void,
         };
-        let index = self.log.len() as u64;
-        self.responses.insert(request.0, (payload.cloned(), index, outcome.clone()));
-        answer(Some(LogIndex(index)), outcome)
+        let log_index = self.log.len() as u64;
+        let stored =
+            StoredResponse { payload: payload.cloned(), log_index, outcome: outcome.clone() };
+        self.responses.insert(request.0, stored);
+        answer(Some(LogIndex(log_index)), outcome)
     }
 }
 
@@ -174,7 +199,7 @@ impl RandomRun {
             self.step();
         }
         self.has_faults = false;
-        for _ in 0..20_000 {
+        for _ in 0..STEPS_TO_FINISH_MAX {
             if self.outcomes.len() == self.calls.len() {
                 return self.check();
             }
@@ -191,29 +216,42 @@ impl RandomRun {
 
     fn step(&mut self) {
         self.run_actions();
-        match self.random(if self.has_faults { 12 } else { 8 }) {
-            0 | 1 => self.send(),
+        // The choices from 8 on are new calls and faults.
+        let choices = if self.has_faults { 12 } else { 8 };
+        match self.random(choices) {
+            0 | 1 => self.client_sends(),
             2 | 3 => self.apply_next(),
-            4 | 5 => self.receive(),
-            6 => {
-                // Messages to the client take less time than its timeouts.
-                while !self.to_client.is_empty() {
-                    self.receive();
-                }
-                if let Some(wake_at) = self.test.session.wake_at(self.test.now) {
-                    self.test.advance(wake_at.saturating_duration_since(self.test.now));
-                }
-            }
+            4 | 5 => self.client_receives(),
+            6 => self.advance_to_next_timer(),
             7 => self.apply_delayed(),
             8..10 => self.call(),
-            10 => self.refuse(),
-            _ => match self.random(8) {
-                0 => self.break_connection(),
-                1 => drop(self.to_client.pop_front()),
-                2 => self.duplicate(),
-                _ => self.delay(),
-            },
+            10 => self.refuse_next(),
+            _ => self.cause_network_fault(),
         }
+        self.collect_outcomes();
+    }
+
+    fn advance_to_next_timer(&mut self) {
+        // Messages to the client take less time than its timeouts, so they arrive first.
+        while !self.to_client.is_empty() {
+            self.client_receives();
+        }
+        if let Some(wake_at) = self.test.session.wake_at(self.test.now) {
+            self.test.advance(wake_at.saturating_duration_since(self.test.now));
+        }
+    }
+
+    fn cause_network_fault(&mut self) {
+        match self.random(8) {
+            0 => self.break_connection(),
+            // The next answer gets lost.
+            1 => drop(self.to_client.pop_front()),
+            2 => self.duplicate_answer(),
+            _ => self.delay_next(),
+        }
+    }
+
+    fn collect_outcomes(&mut self) {
         for (number, call) in self.calls.iter_mut().enumerate() {
             if let Ok(outcome) = call.try_recv() {
                 assert!(self.outcomes.insert(number as u64, outcome).is_none());
@@ -221,6 +259,7 @@ impl RandomRun {
         }
     }
 
+    /// Carries out the client's actions. Both `Connect` and `Disconnect` close the old connection.
     fn run_actions(&mut self) {
         for action in self.test.actions() {
             self.close_connection();
@@ -233,6 +272,7 @@ impl RandomRun {
         }
     }
 
+    /// Messages to the cluster may still arrive later, while those to the client are lost.
     fn close_connection(&mut self) {
         self.is_open = false;
         self.delayed.extend(self.to_cluster.drain(..));
@@ -257,7 +297,7 @@ impl RandomRun {
         self.calls.push(call);
     }
 
-    fn send(&mut self) {
+    fn client_sends(&mut self) {
         if self.is_open {
             let connection = self.connection;
             let sent = self.test.sent();
@@ -271,10 +311,12 @@ impl RandomRun {
         }
     }
 
+    /// Lets the cluster handle a message. The client gets the answer only if the message's connection is still open.
     fn apply(&mut self, (connection, message): Incoming) {
-        let before = self.cluster.connection;
+        let client_had_session = self.is_open && self.cluster.connection == self.connection;
         let answer = self.cluster.apply(connection, &message);
-        if self.cluster.connection != before && before == self.connection && self.is_open {
+        // A delayed request for the session has taken it away from the current connection.
+        if client_had_session && self.cluster.connection != self.connection {
             let reason = SessionCloseReason::Superseded;
             self.to_client.push_back(ServerMessage::SessionClosed { reason, leader: None });
         }
@@ -283,34 +325,36 @@ impl RandomRun {
         }
     }
 
+    /// Takes a random delayed message, which either arrives now or is lost.
     fn apply_delayed(&mut self) {
         if !self.delayed.is_empty() {
             let index = self.random(self.delayed.len() as u64);
-            let incoming = self.delayed.remove(usize::try_from(index).unwrap());
-            let delay = self.test.now - self.opened_at[&incoming.0];
-            let is_command = matches!(incoming.1, ClientMessage::Command { .. });
+            let (connection, message) = self.delayed.remove(usize::try_from(index).unwrap());
+            let delay = self.test.now - self.opened_at[&connection];
+            let is_command = matches!(message, ClientMessage::Command { .. });
             if is_command || delay < DELAY_MAX {
-                self.apply(incoming);
+                self.apply((connection, message));
             }
         }
     }
 
-    fn delay(&mut self) {
+    fn delay_next(&mut self) {
         self.delayed.extend(self.to_cluster.pop_front());
     }
 
-    fn duplicate(&mut self) {
+    fn duplicate_answer(&mut self) {
         self.to_client.extend(self.to_client.front().cloned());
     }
 
-    fn receive(&mut self) {
+    fn client_receives(&mut self) {
         if let Some(message) = self.to_client.pop_front() {
             self.test.receive(message);
         }
     }
 
-    /// Refuses the next message. After `Unknown`, the cluster may still apply it.
-    fn refuse(&mut self) {
+    /// Takes the next message to the cluster. Refuses a command or a request for the session, for a random reason. Any
+    /// other message is lost.
+    fn refuse_next(&mut self) {
         let Some((connection, message)) = self.to_cluster.pop_front() else { return };
         if connection != self.connection || !self.is_open {
             return;
@@ -338,7 +382,8 @@ impl RandomRun {
             },
             _ => return,
         };
-        if kind == 5 && matches!(message, ClientMessage::Command { .. }) {
+        // After `Unknown`, the cluster may still apply the command.
+        if matches!(refusal, ServerMessage::CommandResponse { outcome: Outcome::Unknown, .. }) {
             self.delayed.push((connection, message));
         }
         self.to_client.push_back(refusal);
@@ -346,6 +391,7 @@ impl RandomRun {
 
     fn check(mut self) {
         let seed = self.seed;
+        // The numbers of the executed calls. They must rise strictly: each ran at most once, and in order.
         let log: Vec<u64> = self
             .cluster
             .log
@@ -358,9 +404,11 @@ impl RandomRun {
             match outcome {
                 Ok(applied) => {
                     assert_eq!(applied.response, call.to_be_bytes(), "seed {seed}");
+                    // Log indexes count from 1.
                     let index = executed.map(|at| LogIndex(at as u64 + 1));
                     assert_eq!(index, Some(applied.commit_index), "seed {seed}: call {call}");
                 }
+                // This is the only refusal of the model that makes the client give up a command.
                 Err(CallError::NotApplied { reason: NotAppliedReason::NoModule }) => {
                     assert_eq!(executed, None, "seed {seed}: call {call}");
                 }

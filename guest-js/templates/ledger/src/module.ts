@@ -227,6 +227,7 @@ export default defineModule({
       returns: t.page(Entry),
       allow: (user, { account }, cx) => owned.has(cx, [user.id, account]),
       handler(cx, { account, after, limit }) {
+        // Throws if there is no such account.
         load(cx, account);
         const newestFirst = entries.byAccount.values(cx, { eq: account }).descending();
         return newestFirst.page(after, Math.min(limit, STATEMENT_ENTRIES_MAX));

@@ -27,6 +27,7 @@ impl Draw {
         choices.into_iter().nth(self.below(N as u64) as usize).expect("an index below N")
     }
 
+    /// Returns a 128-bit number.
     fn wide(&mut self) -> u128 {
         let bits = u128::from(self.bits()) << 64 | u128::from(self.bits());
         let shift = self.below(128);
@@ -50,6 +51,7 @@ impl Draw {
     }
 
     fn time(&mut self) -> DateTime<Utc> {
+        // The shift keeps the time within the range of `DateTime`.
         let seconds = self.bits() as i64 >> 22;
         DateTime::from_timestamp(seconds, self.below(1_000_000_000) as u32).expect("in range")
     }
@@ -58,11 +60,14 @@ impl Draw {
         (self.pick([i64::MIN, -1, 7]), self.pick(["", "a\0", "é"]).to_owned())
     }
 
-    /// Returns a value of the type with this number. The number also decides the types of its parts.
-    fn value(&mut self, ty: u64, depth: u32) -> Any {
-        let mut types = Draw(ty);
-        // The kinds from 16 on are containers.
-        let kind = types.below(if depth < 3 { 24 } else { 16 });
+    /// Returns a random value. `type_seed` chooses its type and the types of its parts, so the same `type_seed`
+    /// gives values of the same type. `depth` is the number of containers around the value.
+    fn value(&mut self, type_seed: u64, depth: u32) -> Any {
+        const PLAIN_KINDS: u64 = 16;
+        const CONTAINER_KINDS: u64 = 8;
+        let mut types = Draw(type_seed);
+        let kind = types.below(if depth < 3 { PLAIN_KINDS + CONTAINER_KINDS } else { PLAIN_KINDS });
+        // The type seeds for the parts of a container.
         let first = types.bits();
         let second = types.bits();
         let byte = self.bits() as u8;
@@ -75,6 +80,7 @@ impl Draw {
             4 => Any::Text(self.text(), self.pick(['\0', '"', '😀'])),
             5 => Any::Bytes(self.text().into_bytes().into(), Uuid::from_u128(self.wide())),
             6 => Any::Time(self.time(), self.time().date_naive()),
+            // A decimal has 96 bits, and at most 28 digits after the point.
             7 => Any::Decimal(Decimal::from_i128_with_scale(
                 self.wide() as i128 >> 33,
                 self.below(29) as u32,
@@ -121,7 +127,7 @@ impl Draw {
     }
 }
 
-/// The types and attributes that people store.
+/// A value with one of the types, or serde attributes, that a module is likely to store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Any {
     F64(f64),
@@ -168,23 +174,27 @@ enum Untagged {
 }
 
 impl Any {
-    /// Returns true if JSON, or else postcard, can keep the value. These are the rules of docs/reference/rust.md.
-    fn is_kept(&self, is_json: bool) -> bool {
+    /// Returns true if the value reads back unchanged: from JSON if `is_json`, and otherwise from postcard. These are
+    /// the rules of docs/reference/rust.md.
+    fn round_trips(&self, is_json: bool) -> bool {
         match self {
             Self::F64(number) => !is_json || number.is_finite(),
             Self::F32(number) => !is_json || number.is_finite(),
             Self::Unit(Some(())) | Self::Nested(Some(None)) => !is_json,
             Self::Json(Some(value)) => is_json && !value.is_null(),
             Self::Deep(levels, _) => is_json && *levels < 100,
+            // An untagged value is read as the first variant that fits: a small `Large` as `Small`, and a `Label` as
+            // `Point`.
             Self::Untagged(Untagged::Large(number)) => is_json && *number > 255,
             Self::Untagged(Untagged::Wide(_) | Untagged::Label { .. }) => false,
             Self::Untagged(_) | Self::Decimal(_) | Self::Sparse { first: None, .. } => is_json,
+            // The key "a" would collide with the field `a`.
             Self::Flat { rest, .. } => is_json && !rest.contains_key("a"),
             Self::NoDefault { list } => !list.is_empty(),
             Self::ByPair(map) => !is_json || map.is_empty(),
-            Self::Nested(Some(Some(inner))) => inner.is_kept(is_json),
-            Self::List(items) => items.iter().all(|item| item.is_kept(is_json)),
-            Self::ByNumber(map) => map.values().all(|item| item.is_kept(is_json)),
+            Self::Nested(Some(Some(inner))) => inner.round_trips(is_json),
+            Self::List(items) => items.iter().all(|item| item.round_trips(is_json)),
+            Self::ByNumber(map) => map.values().all(|item| item.round_trips(is_json)),
             _ => true,
         }
     }
@@ -217,6 +227,7 @@ impl Row {
 
 const BY_NAME: Index<String, RowKey, Row> = Index::unique("by-name", Row::unique_name);
 const BY_PRICE: Index<u64, RowKey, Row> = Index::new("by-price", |row| Some(row.price.to_bits()));
+/// An index on fields that change when the row is stored: `cached` is skipped, and `time` loses its fraction.
 const BY_LOSSY: Index<(u8, DateTime<Utc>), RowKey, Row> =
     Index::new("by-lossy", |row| Some((row.cached, row.time)));
 
@@ -235,16 +246,18 @@ struct Case<C> {
 impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
     const LAST: Item<Any, C> = Item::new("last");
 
+    /// Writes and removes random rows, and compares the whole store with the expected one after each change. Then reads
+    /// the rows in pages, and removes everything.
     fn run(cx: &mut Context<Model>, draw: &mut Draw) -> Result<()> {
         let has_indexes = draw.below(4) > 0;
         let table =
             Table::new("rows", if has_indexes { &[&BY_NAME, &BY_PRICE, &BY_LOSSY] } else { &[] });
         let is_json = C::NAME == "json";
         let mut case = Self { table, has_indexes, is_json, rows: BTreeMap::new(), last: None };
-        let types = [draw.bits(), draw.bits()];
+        let type_seeds = [draw.bits(), draw.bits()];
         for _ in 0..12 {
             let key = draw.key();
-            let ty = draw.pick(types);
+            let type_seed = draw.pick(type_seeds);
             if draw.below(5) == 0 {
                 case.table.remove(cx, &key)?;
                 case.rows.remove(&key);
@@ -253,7 +266,8 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
                 let price = draw.price();
                 let time = draw.time();
                 let cached = draw.below(3) as u8;
-                case.write(cx, &key, &Row { name, price, cached, time, value: draw.value(ty, 0) });
+                let value = draw.value(type_seed, 0);
+                case.write(cx, &key, &Row { name, price, cached, time, value });
             }
             let read = case.table.get(cx, &key)?;
             assert_eq!(format!("{read:?}"), format!("{:?}", case.rows.get(&key)));
@@ -269,18 +283,19 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
         Ok(())
     }
 
-    /// Writes a row and its value, and expects exactly the errors that the rules predict.
+    /// Writes the row's value to `LAST`, and the row to the table. Expects exactly the errors that the rules predict.
     fn write(&mut self, cx: &mut Context<Model>, key: &RowKey, row: &Row) {
-        let unfit = if row.value.is_kept(self.is_json) { None } else { Some(Error::NOT_ENCODABLE) };
+        let is_encodable = row.value.round_trips(self.is_json);
+        let value_error = if is_encodable { None } else { Some(Error::NOT_ENCODABLE) };
         let set = Self::LAST.set(cx, &row.value);
-        assert_eq!(set.as_ref().err().map(Error::code), unfit, "{:?}: {set:?}", row.value);
+        assert_eq!(set.as_ref().err().map(Error::code), value_error, "{:?}: {set:?}", row.value);
         if set.is_ok() {
             self.last = Some(row.value.clone());
         }
         let mut others = self.rows.iter().filter(|(other, _)| *other != key);
         let is_taken = self.has_indexes
             && others.any(|(_, other)| other.unique_name().as_ref() == Some(&row.name));
-        let expected = if unfit.is_none() && is_taken { Some(Error::NOT_UNIQUE) } else { unfit };
+        let expected = if is_encodable && is_taken { Some(Error::NOT_UNIQUE) } else { value_error };
         let inserted = self.table.insert(cx, key, row);
         assert_eq!(inserted.as_ref().err().map(Error::code), expected, "{row:?}: {inserted:?}");
         if inserted.is_ok() {
@@ -352,11 +367,13 @@ fn stored_key(collection: &str, key: &impl EncodeKey) -> Vec<u8> {
     stored
 }
 
+/// Returns the whole store, which is far below the limits of this scan.
 fn stored(cx: &ReadContext) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     Ok(cx.store().scan(&[], &[], Order::Ascending, 1000, 1 << 20)?.into_iter().collect())
 }
 
-/// Its command is the seed of a case. It panics if the case fails, and otherwise leaves no data.
+/// The module. Its command is the seed of a [`Case`]. The command panics if the case fails, and otherwise leaves no
+/// data.
 pub(crate) struct Model;
 
 impl Module for Model {

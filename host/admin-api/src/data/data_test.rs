@@ -1,3 +1,8 @@
+//! Tests how stored keys and values are shown as text, and how they are listed.
+//!
+//! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string. The collection `-` stands
+//! for the keys that belong to none.
+
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -8,11 +13,13 @@ use quorate_core::state::StateView;
 use super::*;
 use crate::EntrySelection;
 
+/// Returns the stored key that this text means literally.
 fn stored(collection: &str, key: &str) -> Vec<u8> {
     stored_keys(collection, key).unwrap().remove(0)
 }
 
-/// Returns a state with these keys, and with records of the host on both sides of them.
+/// Returns a state with these pairs of collection and key. Two keys of the host, whose first bytes sort before and
+/// after `MODULE_DATA`, must never be listed.
 fn state(keys: &[(&str, &str)]) -> Arc<dyn StateView> {
     let keys = keys.iter().map(|(name, key)| [vec![MODULE_DATA], stored(name, key)].concat());
     let keys = keys.chain([b"\x32host\0".to_vec(), b"\x50host\0".to_vec()]);
@@ -130,11 +137,13 @@ fn pages_have_each_key_with_the_prefix_once() {
 #[test]
 fn list_of_collections_says_where_it_stopped_counting() {
     let list = |keys| {
+        // Counting stops after two keys in each collection.
         let list = collections(&mut state(keys), 2).unwrap();
         let counts = list.collections.into_iter().map(|info| (info.name, info.keys, info.more));
         (counts.collect::<Vec<_>>(), list.complete)
     };
     let keys = [("a", "1"), ("a", "2"), ("a", "3"), ("ab", ""), ("-", "b")];
+    // The name, the number of keys, and whether there are more. The flag at the end says that the list is complete.
     let counts = vec![("-".into(), 1, false), ("a".into(), 2, true), ("ab".into(), 1, false)];
     assert_eq!(list(&keys), (counts, true));
     let keys = [("-", "a"), ("-", "b"), ("-", "c"), ("d", "")];

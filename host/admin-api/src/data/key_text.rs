@@ -14,8 +14,9 @@ const INTEGERS: [(&str, usize); 8] =
 /// A possible meaning of the next bytes of a key.
 struct Field {
     text: String,
+    /// The number of bytes that the field covers.
     bytes: usize,
-    /// Higher if other types are likely to produce these bytes by chance.
+    /// A penalty for an unlikely guess. [`show`] chooses the fields with the smallest sum.
     doubt: usize,
 }
 
@@ -27,7 +28,8 @@ pub(super) fn show(key: &[u8]) -> String {
     {
         return show_string(&string);
     }
-    // For each position: the first field of the best guess for the rest, and the doubt of that guess.
+    // Find the split into fields with the least doubt, by dynamic programming from the end of the key. `best[at]` is
+    // the first field of the best split of `key[at..]`. Its `doubt` is the sum for that whole split.
     let mut best: Vec<Option<Field>> = (0..=key.len()).map(|_| None).collect();
     for at in (0..key.len()).rev() {
         let with_rest = |field: Field| {
@@ -36,7 +38,9 @@ pub(super) fn show(key: &[u8]) -> String {
         };
         best[at] = guesses(&key[at..]).into_iter().map(with_rest).min_by_key(|field| field.doubt);
     }
-    let (mut at, mut fields) = (0, Vec::new());
+    // Follow the best split from the start.
+    let mut at = 0;
+    let mut fields = Vec::new();
     while let Some(field) = best[at].take() {
         at += field.bytes;
         fields.push(field.text);
@@ -47,7 +51,8 @@ pub(super) fn show(key: &[u8]) -> String {
 /// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
 fn guesses(rest: &[u8]) -> Vec<Field> {
     let mut fields = Vec::new();
-    // Only small numbers are likely. Times in microseconds have less than 53 bits.
+    // Any bytes can be read as an integer, but real keys mostly have small ones. So an integer type is a guess only if
+    // the number is below 2^`bits`. 53 bits are enough for a time in microseconds.
     for (name, bytes, bits, doubt) in [
         ("u8", 1, 4, 3),
         ("", 8, 53, 2),
@@ -67,15 +72,23 @@ fn guesses(rest: &[u8]) -> Vec<Field> {
         let is_odd = string.is_empty() || string.contains(char::is_control);
         fields.push(Field { text: show_string(&string), bytes, doubt: if is_odd { 6 } else { 2 } });
     }
-    // The bits for the version and the variant tell a UUID from a part of a hash.
     if let Some(id) = rest.first_chunk::<16>()
-        && matches!((id[6] >> 4, id[8] >> 6), (1..=8, 2))
+        && looks_like_uuid(id)
     {
+        // A session id is displayed as a UUID.
         fields.push(Field { text: SessionId(*id).to_string(), bytes: id.len(), doubt: 7 });
     }
     let bytes = rest.len();
+    // Hexadecimal always fits, and is the last resort.
     fields.push(Field { text: format!("0x{}", hex::encode(rest)), bytes, doubt: 8 + bytes / 2 });
     fields
+}
+
+/// Checks the bits for the version and the variant. They tell a UUID from 16 other bytes, such as a part of a hash.
+fn looks_like_uuid(id: &[u8; 16]) -> bool {
+    let version = id[6] >> 4;
+    let variant = id[8] >> 6;
+    (1..=8).contains(&version) && variant == 0b10
 }
 
 /// Returns the number that the encoding adds to an integer, so that negative ones come first.
@@ -92,7 +105,7 @@ fn decode_string(rest: &[u8]) -> Option<(String, usize)> {
 
 /// Adds the quotes and escapes of JSON, unless the string is unmistakable without them.
 fn show_string(string: &str) -> String {
-    if is_visible(string) && !string.contains(',') && parse_other(string).is_none() {
+    if is_visible(string) && !string.contains(',') && parse_non_string(string).is_none() {
         string.to_owned()
     } else {
         serde_json::Value::from(string).to_string()
@@ -109,7 +122,8 @@ fn is_visible(text: &str) -> bool {
 /// Returns the encoded keys that `text` may mean. The first one is the inverse of [`show`].
 pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
     let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text).map(|(key, _)| key) };
-    let integers = INTEGERS.iter().filter_map(|(name, _)| parse_other(&format!("{text}{name}")));
+    let integers =
+        INTEGERS.iter().filter_map(|(name, _)| parse_non_string(&format!("{text}{name}")));
     let mut keys = Vec::new();
     for key in literal.into_iter().chain([encode_string(text)]).chain(integers) {
         if !keys.contains(&key) {
@@ -119,30 +133,31 @@ pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
     keys
 }
 
-/// Returns the starts of the encoded keys that begin with `text`. A string at the end of the text may
-/// go on, unless a comma follows it.
+/// Returns the prefixes of the encoded keys that begin with `text`. A string at the end of the text may
+/// go on, unless a comma follows it: `ann` also finds `anna`, but `ann,` does not.
 pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
-    let open = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
+    let without_string_end = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
     let fields = match text.strip_suffix(',') {
         Some(complete) => parse(complete).map(|(key, _)| key),
-        None => parse(text).map(|(key, is_string)| if is_string { open(key) } else { key }),
+        None => parse(text)
+            .map(|(key, is_string)| if is_string { without_string_end(key) } else { key }),
     };
-    fields.into_iter().chain([open(encode_string(text))]).collect()
+    fields.into_iter().chain([without_string_end(encode_string(text))]).collect()
 }
 
-/// Encodes fields. Also returns whether the last one is a string.
+/// Encodes fields that are separated by commas. Also returns whether the last one is a string.
 fn parse(mut text: &str) -> Option<(Vec<u8>, bool)> {
     let mut key = Vec::new();
     loop {
-        let (other, string, end) = if text.starts_with('"') {
+        let (non_string, string, end) = if text.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
             (None, strings.next()?.ok()?, strings.byte_offset())
         } else {
             let field = text.split(',').next().filter(|field| !field.is_empty())?;
-            (parse_other(field), field.to_owned(), field.len())
+            (parse_non_string(field), field.to_owned(), field.len())
         };
-        let is_string = other.is_none();
-        key.extend(other.unwrap_or_else(|| encode_string(&string)));
+        let is_string = non_string.is_none();
+        key.extend(non_string.unwrap_or_else(|| encode_string(&string)));
         match &text[end..] {
             "" => return Some((key, is_string)),
             rest => text = rest.strip_prefix(',')?,
@@ -150,13 +165,18 @@ fn parse(mut text: &str) -> Option<(Vec<u8>, bool)> {
     }
 }
 
-/// Encodes a field that is not a string.
-fn parse_other(field: &str) -> Option<Vec<u8>> {
+/// Encodes a field that is an integer, hexadecimal bytes or a UUID. Returns `None` for any other text.
+fn parse_non_string(field: &str) -> Option<Vec<u8>> {
     let integer = |&(name, bytes): &(&str, usize)| {
         let number: i128 = field.strip_suffix(name)?.parse().ok()?;
         let unsigned = number.checked_add(offset(name, bytes))?;
-        let is_exact = field == format!("{number}{name}") && unsigned >> (8 * bytes) == 0;
-        is_exact.then(|| unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec())
+        // Other spellings, such as `007` or `+7`, are strings.
+        let is_canonical = field == format!("{number}{name}");
+        let fits_type = unsigned >> (8 * bytes) == 0;
+        if !is_canonical || !fits_type {
+            return None;
+        }
+        Some(unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec())
     };
     let id = || field.parse().ok().map(|SessionId(id)| id.to_vec());
     INTEGERS.iter().find_map(integer).or_else(|| parse_hex(field)).or_else(id)
@@ -166,6 +186,7 @@ fn parse_hex(text: &str) -> Option<Vec<u8>> {
     hex::decode(text.strip_prefix("0x")?).ok()
 }
 
+/// Escapes each zero byte as `00 ff`, and appends [`STRING_END`].
 fn encode_string(string: &str) -> Vec<u8> {
     let parts: Vec<&[u8]> = string.split('\0').map(str::as_bytes).collect();
     [parts.join(&[0, 0xff][..]), STRING_END.to_vec()].concat()

@@ -1,4 +1,7 @@
 //! Finds collections and entries, in the state of a node or in a snapshot file.
+//!
+//! An *entry* here is a key of the module with its value. A *stored key* is the name of a collection, a zero byte, and
+//! the encoded key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +21,10 @@ const PAGE_EFFORT_MAX: u64 = 50_000;
 pub trait ModuleData {
     type Error;
 
-    /// Visits the stored keys from `start` on, in order. A file is read only once, so a scan never
-    /// returns a key before the one at which the last scan stopped.
+    /// Visits the stored keys from `start` on, in order.
+    ///
+    /// Callers must only scan forward. A snapshot file is read once from start to end, so it cannot
+    /// return a key before the one at which the last scan stopped.
     fn scan(
         &mut self,
         start: &[u8],
@@ -35,7 +40,9 @@ impl ModuleData for Arc<dyn StateView> {
         start: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
     ) -> Result<(), Fault> {
-        let (start, end) = ([&[MODULE_DATA], start].concat(), keys::module_data().1);
+        // In the state, each key of the module begins with this byte.
+        let start = [&[MODULE_DATA], start].concat();
+        let (_, end) = keys::module_data();
         (**self)
             .scan(&start, Some(&end), Order::Ascending, &mut |key, value| visit(&key[1..], value))
     }
@@ -49,6 +56,7 @@ fn effort(value: &[u8]) -> u64 {
 /// Lists the collections. Stops counting in each one after `effort_max` small entries, or fewer large
 /// ones.
 pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Collections, D::Error> {
+    // Each collection, with the effort spent on it.
     let mut found = BTreeMap::<String, (CollectionInfo, u64)>::new();
     let mut complete = true;
     let mut next_scan = Some(Vec::new());
@@ -70,6 +78,7 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
             match name {
                 // These keys lie between the collections, so a scan cannot skip them.
                 NO_COLLECTION => complete = false,
+                // Continue after all keys that begin with this name and a zero byte.
                 _ => next_scan = Some([name.as_bytes(), &[1]].concat()),
             }
             Visit::Stop
@@ -85,6 +94,8 @@ pub fn entries<D: ModuleData>(
     selection: &EntrySelection,
 ) -> Result<Entries, D::Error> {
     let Some(key) = &selection.key else { return page(data, selection) };
+    // The text can mean several keys, the best one first. Scans must go forward, so look them up in sorted order, and
+    // then return the best one that exists.
     let meanings = stored_keys(&selection.collection, key).unwrap_or_default();
     let mut ascending: Vec<_> = meanings.iter().zip(0..).collect();
     ascending.sort();
@@ -100,18 +111,25 @@ pub fn entries<D: ModuleData>(
     Ok(Entries { entries: by_rank.into_values().take(1).collect(), next: None })
 }
 
+/// Returns the next entries whose key begins with the selection's prefix. If more may follow, `next` is the last key
+/// that was read, which the caller passes back as `after`.
 fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entries, D::Error> {
     let EntrySelection { collection, prefix, after, limit, .. } = selection;
     let prefix = prefix.as_deref().unwrap_or_default();
+    // The text of the prefix can have several encodings. Scan them in order, and without overlap.
     let mut prefixes = stored_prefixes(collection, prefix).unwrap_or_default();
     prefixes.sort();
+    // A prefix covers all longer ones that begin with it.
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
     let after =
         after.as_ref().and_then(|key| stored_keys(collection, key).ok()?.into_iter().next());
+    // The smallest key after `after`.
     let first = after.map(|after| [&after[..], &[0]].concat()).unwrap_or_default();
 
-    let (mut entries, mut next) = (Vec::new(), None);
-    let (mut spent, mut last) = (0, Vec::new());
+    let mut entries = Vec::new();
+    let mut next = None;
+    let mut spent = 0;
+    let mut last = Vec::new();
     for prefix in &prefixes {
         data.scan(prefix.max(&first), &mut |stored, value| {
             if !stored.starts_with(prefix) {
@@ -124,6 +142,7 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
                 });
                 return Visit::Stop;
             }
+            // The prefix of `NO_COLLECTION` is empty, so its scan also meets the keys of all collections.
             if collection_of(stored) == collection {
                 entries.push(Entry::new(stored, value).shortened());
             }

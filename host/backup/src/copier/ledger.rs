@@ -1,8 +1,10 @@
 //! A copier's in-memory view of its archive: the listing and the record. The copier writes and deletes objects
 //! through the ledger, which keeps the view and the published status up to date.
 //!
-//! The ledger remembers the record's promises for as long as the process runs. So it notices a loss even if the
-//! stored record is lost too.
+//! The *listing* says which objects the archive has. The *record* is an object that says what it should have: a
+//! *promise* for each timeline (one history of the data), from a first entry up to the *tip*, its last entry. The
+//! ledger remembers these promises for as long as the process runs. So it notices a loss even if the stored record is
+//! lost too.
 //!
 //! The copier's two loops share the ledger on one thread. Never hold [`Ledger::contents`] across an `await`.
 
@@ -31,14 +33,14 @@ pub(super) struct Ledger<'a> {
     contents: RefCell<Contents>,
     current: Cell<Option<CurrentTimeline>>,
     /// This process's changes since the last listing began. A listing that is still running may miss them.
-    journal: RefCell<Vec<ObjectChange>>,
+    recent_changes: RefCell<Vec<ObjectChange>>,
     /// Paths of the objects that were found damaged. They count as missing.
     damaged: RefCell<BTreeSet<String>>,
     /// The promises that this process has withdrawn. Otherwise a merge with the stored record would bring them back.
     expired: RefCell<BTreeMap<TimelineId, Expiry>>,
     has_lost_record: Cell<bool>,
     started_at: Instant,
-    /// The moment at which the record's clock was last advanced.
+    /// The moment of the last [`Ledger::advance_clock`].
     clock_advanced_at: Cell<Instant>,
     listed_at: Cell<Instant>,
     /// Held while the stored record is read and merged.
@@ -76,7 +78,7 @@ impl<'a> Ledger<'a> {
             copier,
             contents: RefCell::default(),
             current: Cell::default(),
-            journal: RefCell::default(),
+            recent_changes: RefCell::default(),
             damaged: RefCell::default(),
             expired: RefCell::default(),
             has_lost_record: Cell::default(),
@@ -108,7 +110,7 @@ impl<'a> Ledger<'a> {
     /// Lists the archive again, and reads its record.
     pub(super) async fn refresh(&self) -> Result<()> {
         let _guard = self.record_lock.lock().await;
-        self.journal.borrow_mut().clear();
+        self.recent_changes.borrow_mut().clear();
         let mut listed = Contents::read(self.copier.store).await?;
         self.correct_listing(&mut listed);
         if let Some(error) = listed.record_damage.take() {
@@ -125,7 +127,7 @@ impl<'a> Ledger<'a> {
 
     /// Applies the changes that were made during a listing, and hides the damaged objects.
     fn correct_listing(&self, listed: &mut Contents) {
-        for change in self.journal.take() {
+        for change in self.recent_changes.take() {
             let catalog = listed.catalogs.entry(change.timeline).or_default();
             match change.bytes {
                 Some(bytes) => catalog.add(change.name, bytes),
@@ -169,7 +171,8 @@ impl Ledger<'_> {
         Ok(())
     }
 
-    /// Adds to `record` what this process knows, and what it has decided.
+    /// Adds the promises that this process knows to `record`, and removes those that it has withdrawn. Then applies the
+    /// copier's settings to the current timeline.
     fn merge_into(&self, record: &mut Record) {
         record.merge(&self.contents().record);
         record.drop_future_times(self.copier.driver.wall_us());
@@ -188,8 +191,9 @@ impl Ledger<'_> {
 
     /// Advances the record's clock, by which objects expire.
     ///
-    /// A jump of a single clock must not delete the archive. So the clock advances only by the time that this process
-    /// has seen pass, or to the time of the newest entry, and never beyond the wall clock.
+    /// If the copier's wall clock or the cluster's clock jumps ahead, the archive must not be deleted. So the record's
+    /// clock advances by the monotonic time that has passed, or up to the cluster's time in its newest entry. And it
+    /// never passes the wall clock.
     fn advance_clock(&self) {
         let driver = self.copier.driver;
         let last_advance = self.clock_advanced_at.replace(driver.now());
@@ -239,6 +243,7 @@ impl Ledger<'_> {
         });
     }
 
+    /// Promises the states from the oldest snapshot up to `tip`. Never moves the promised tip backwards.
     fn extend_promise(&self, timeline: TimelineId, tip: Tip, complete_at: Option<Instant>) {
         let mut contents = self.contents.borrow_mut();
         let oldest_snapshot = contents.catalog(timeline).start();
@@ -253,7 +258,9 @@ impl Ledger<'_> {
         }
     }
 
-    /// Extends the period of the current timeline to the present.
+    /// Extends the period of the current timeline up to now. The period is the time during which it was copied.
+    ///
+    /// A new timeline begins a period. So does an old one to which the copier returns after it has copied another.
     fn extend_period(&self, current: CurrentTimeline) {
         let mut contents = self.contents.borrow_mut();
         let mut others = contents.begun_timelines();
@@ -266,7 +273,7 @@ impl Ledger<'_> {
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
         let is_resumed = has_successor && !current.is_confirmed;
         if is_new || is_resumed {
-            // The period begins after all others, so that readers take this timeline for the newest.
+            // The period begins after all others, so that readers treat this timeline as the newest.
             let after_others_us = others.iter().map(|other| other.until_us + 1).max().unwrap_or(0);
             promise.since_us = clock_us.max(after_others_us);
         }
@@ -276,7 +283,7 @@ impl Ledger<'_> {
     /// Withdraws the promise of old states, so that their absence does not count as a loss.
     pub(super) async fn expire(&self, timeline: TimelineId, expiry: Expiry) -> Result<()> {
         self.expired.borrow_mut().insert(timeline, expiry);
-        // Apply the expiry in memory, and then to the stored record.
+        // Apply the expiry in memory: a merge into an empty record gives the known promises without the withdrawn ones.
         let mut record = Record::default();
         self.merge_into(&mut record);
         self.contents.borrow_mut().record = record;
@@ -291,7 +298,8 @@ impl Ledger<'_> {
 
 // Segments and snapshots.
 impl Ledger<'_> {
-    /// Compresses frames, and encrypts them if the timeline has recipients.
+    /// Compresses frames, the pieces of an object's content. Encrypts them too if the timeline has *recipients*: public
+    /// keys whose owners may read it.
     pub(super) async fn seal(
         &self,
         timeline: TimelineId,
@@ -324,13 +332,14 @@ impl Ledger<'_> {
         let bytes = encoded.len() as u64;
         store::put(self.copier.store, &path, encoded).await?;
         self.damaged.borrow_mut().remove(&path);
-        self.journal.borrow_mut().push(ObjectChange { timeline, name, bytes: Some(bytes) });
+        self.recent_changes.borrow_mut().push(ObjectChange { timeline, name, bytes: Some(bytes) });
         self.contents.borrow_mut().catalogs.entry(timeline).or_default().add(name, bytes);
         self.publish();
         Ok(())
     }
 
-    /// Returns `None` if the object is missing or damaged. It then counts as lost.
+    /// Reads an object. Returns `None` if it is missing or damaged, and then updates the view: a missing object leads
+    /// to a new listing, and a damaged one is left out from now on.
     pub(super) async fn read(&self, timeline: TimelineId, name: Name) -> Result<Option<Object>> {
         match Object::read(self.copier.store, timeline, name).await {
             Ok(object) => Ok(Some(object)),
@@ -350,7 +359,7 @@ impl Ledger<'_> {
         }
     }
 
-    /// Returns the damaged objects of a timeline, which its catalog leaves out.
+    /// Returns the damaged objects of a timeline, which its catalog (its part of the listing) leaves out.
     pub(super) fn damaged(&self, timeline: TimelineId) -> Vec<Name> {
         let damaged = self.damaged.borrow();
         let objects = damaged.iter().filter_map(|path| Name::parse(path));
@@ -373,7 +382,7 @@ impl Ledger<'_> {
 
     /// Removes an object from the view.
     fn forget(&self, timeline: TimelineId, name: Name) {
-        self.journal.borrow_mut().push(ObjectChange { timeline, name, bytes: None });
+        self.recent_changes.borrow_mut().push(ObjectChange { timeline, name, bytes: None });
         let mut contents = self.contents.borrow_mut();
         contents.catalogs.entry(timeline).and_modify(|catalog| catalog.remove(name));
     }

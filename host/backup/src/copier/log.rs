@@ -1,11 +1,12 @@
-//! Copies a cluster's log to one timeline, one segment in each round.
+//! Copies a cluster's log to one timeline of the archive. Each round writes one *segment*: an object with consecutive
+//! entries.
 //!
-//! The rule: entries are appended only if the same answer of the cluster confirms the timeline's tip (see
-//! [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
+//! The rule: entries are appended only if the same answer of the cluster confirms the timeline's *tip*, a digest of its
+//! last entries (see [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
 //!
 //! - *Following*: each round asks for the tip and the entries after it, and appends them.
-//! - *Broken*: the timeline is empty, or the nodes have purged the tip. The copy waits until the other loop starts
-//!   a snapshot, and follows the log again from there.
+//! - *Broken*: the timeline is empty, or the nodes have purged the tip. The copy waits until the copier's other loop
+//!   starts a snapshot, and follows the log again from there.
 //! - *Ended*: the cluster has a different history, or has been replaced. [`LogCopy::follow`] returns.
 
 use std::cell::Cell;
@@ -21,11 +22,13 @@ use crate::names::{Name, SegmentName, TimelineId};
 use crate::object::{Frame, Object};
 use crate::tip::{Continuation, Tip, time_of};
 
-/// A cached tip that is older than this is read from the archive again, as it is after any failure. Another copier
-/// may have extended the timeline meanwhile, with entries that the cluster has since lost.
+/// A cached tip is used for at most this long. After this time, or after a failure, the tip is read from the archive
+/// again. Another copier may have extended the timeline meanwhile, with entries that the cluster has since lost.
 const TIP_AGE_MAX: Duration = Duration::from_secs(30);
-/// Number of entries before a snapshot that are searched for one with operations.
+/// Maximum number of entries before a snapshot that are searched for an *anchor*: an entry with operations.
 const ANCHOR_DISTANCE_MAX: u64 = 16;
+/// Number of times that the archive's record is saved in each [`review_interval`](super::Policy::review_interval). The
+/// *record* is the object that says which entries the archive should have.
 const RECORD_SAVES_PER_REVIEW: u32 = 10;
 
 /// The reason why a timeline is not copied any further.
@@ -69,7 +72,8 @@ pub(super) struct LogCopy<'a> {
     pub(super) timeline: TimelineId,
     /// The tip that the cluster confirmed last.
     confirmed: Cell<Option<ConfirmedTip>>,
-    /// The tip for the next round. Each round takes it, and puts it back only once the cluster has confirmed it.
+    /// The same tip, for the next round. A round takes it out, and only a confirmation by the cluster puts one back. So
+    /// this is empty after a round in which the cluster has confirmed nothing.
     cached: Cell<Option<ConfirmedTip>>,
     is_first_round: Cell<bool>,
     is_broken: Cell<bool>,
@@ -77,8 +81,8 @@ pub(super) struct LogCopy<'a> {
     /// Ends the wait between two rounds.
     wake: Notify,
     record_saved_at: Cell<Option<Instant>>,
-    /// The time of the last listing whose gaps this copy has tried to fill.
-    filled_listing: Cell<Option<Instant>>,
+    /// The listing of the archive whose gaps this copy last tried to fill, identified by its time.
+    gaps_filled_for_listing: Cell<Option<Instant>>,
 }
 
 impl<'a> LogCopy<'a> {
@@ -93,7 +97,7 @@ impl<'a> LogCopy<'a> {
             pending_snapshot: Cell::default(),
             wake: Notify::new(),
             record_saved_at: Cell::default(),
-            filled_listing: Cell::default(),
+            gaps_filled_for_listing: Cell::default(),
         }
     }
 
@@ -158,6 +162,7 @@ impl<'a> LogCopy<'a> {
         if let Some(tip) = self.read_tip().await? {
             return self.copy_after(tip).await;
         }
+        // Without a tip, only an empty timeline can continue.
         match self.archive_end() {
             Some(end) => Ok(Next::diverged(format!("the archive has no entry {end} to compare"))),
             None => self.restart_at_snapshot(None).await,
@@ -194,7 +199,7 @@ impl<'a> LogCopy<'a> {
     }
 
     /// Finds out why no node has applied the tip. Either the cluster has lost the entry, which ends the timeline, or
-    /// the nodes that answer are behind, which is an error that may pass.
+    /// the nodes that answer are behind, which is a temporary error.
     async fn check_for_rollback(&self, tip: Tip) -> Result<Next> {
         let contact = self.ledger.copier.source.connect().await?;
         if contact.cluster == self.timeline.cluster
@@ -209,7 +214,8 @@ impl<'a> LogCopy<'a> {
         Err(Error::Cluster(format!("no node has applied entry {}", tip.last)))
     }
 
-    /// Returns true for [`Ending::Replaced`]. Otherwise the ledger is up to date afterwards.
+    /// Returns true if the nodes belong to a different cluster, or if the archive has a later timeline. To find out the
+    /// latter, it lists the archive again.
     async fn is_replaced(&self) -> Result<bool> {
         let cluster = self.ledger.copier.source.connect().await?.cluster;
         if cluster != self.timeline.cluster {
@@ -259,9 +265,10 @@ impl<'a> LogCopy<'a> {
         }
         let Some(snapshot) = self.pending_snapshot.get() else { return Ok(Next::Wait) };
         if self.tip_that_reaches(snapshot).is_some() {
-            // The log broke after this snapshot, and needs a later one.
+            // The copy has already passed this snapshot before it broke. It needs a later one.
             return Ok(Next::Wait);
         }
+        // A restart must leave a gap after `end`. Otherwise it would join two histories that nobody has compared.
         if let Some(end) = end
             && end >= snapshot.index
         {
@@ -273,10 +280,11 @@ impl<'a> LogCopy<'a> {
         Ok(Next::Wait)
     }
 
-    /// Copies the first segment after a restart, and returns its tip.
+    /// Copies the first segment after a restart, and returns its tip. Returns an empty tip if the nodes send no entry.
     ///
-    /// A tip proves something only if it has an entry with operations. So this searches backwards from the snapshot
-    /// for such an entry, but stays clear of the entries up to `end`, so that the gap remains visible.
+    /// Only an entry with operations identifies a history, by its random seed. So the segment should have one. This
+    /// asks for the entries after ever earlier indexes, going back from the snapshot, until the answer has such an
+    /// entry. It stays clear of the entries up to `end`, so that the gap remains visible.
     async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
         let mut lowest = snapshot_index.saturating_sub(ANCHOR_DISTANCE_MAX);
         if let Some(end) = end {
@@ -284,6 +292,7 @@ impl<'a> LogCopy<'a> {
         }
         let mut found = None;
         for index in (lowest..snapshot_index).rev() {
+            // An empty tip, which any history confirms. Its time is not known, and so is 0.
             let start = Tip::after(index, 0);
             let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
             let has_operations =
@@ -299,6 +308,7 @@ impl<'a> LogCopy<'a> {
         }
     }
 
+    /// Records a confirmed tip. `complete_at` is a moment at which the leader had no later entry, if one is known.
     fn note_confirmed(&self, tip: Tip, asked_at: Instant, complete_at: Option<Instant>) {
         let confirmed = Some(ConfirmedTip { tip, asked_at });
         self.is_broken.set(false);
@@ -307,14 +317,17 @@ impl<'a> LogCopy<'a> {
         self.ledger.confirm(tip, complete_at);
     }
 
-    /// Copies lost entries again, as far as a node still has them. Call this only after the cluster has confirmed the
-    /// tip, which proves that its earlier entries belong to this timeline.
+    /// Copies the entries that the archive has lost again, as far as a node still has them. They are in the gaps after
+    /// the *spans*, which are snapshots with the entries that follow them.
+    ///
+    /// Call this only after the cluster has confirmed the tip, which proves that its earlier entries belong to this
+    /// timeline.
     async fn fill_gaps_once_per_listing(&self) -> Result<()> {
         let listing = Some(self.ledger.listed_at());
-        if self.filled_listing.get() == listing {
+        if self.gaps_filled_for_listing.get() == listing {
             return Ok(());
         }
-        self.filled_listing.set(listing);
+        self.gaps_filled_for_listing.set(listing);
         let spans = self.ledger.contents().catalog(self.timeline).spans();
         let Some(end) = self.archive_end() else { return Ok(()) };
         for (number, span) in spans.iter().enumerate() {
@@ -322,6 +335,7 @@ impl<'a> LogCopy<'a> {
                 Some(next_span) => next_span.first,
                 None => end,
             };
+            // An empty tip, which any history confirms.
             let mut tip = Tip::after(span.last, span.to_us);
             while tip.last < gap_end
                 && let Continuation::Entries { segment, .. } = self.ask_after(tip).await?
@@ -356,6 +370,7 @@ impl<'a> LogCopy<'a> {
         Ok(new_tip)
     }
 
+    /// Asks the cluster to confirm `tip`, and for the entries after it.
     async fn ask_after(&self, tip: Tip) -> Result<Continuation> {
         tip.follow(self.ledger.copier.source, self.timeline.cluster).await
     }

@@ -1,9 +1,10 @@
-//! Merges the small segments of past hours into large ones. The copier writes a segment in each round, and so many
-//! objects would make listings and replays slow.
+//! Merges the small segments of past hours into large ones. A segment is an object with consecutive log entries. The
+//! copier writes one for each request to the cluster. That many objects would make listings and replays slow.
 //!
-//! A merge takes two reviews. The first writes the merged segment, which then *covers* its sources: it has all their
-//! entries. A later review reads the merged segment back, and only then deletes the covered ones. Because of this
-//! delay, a listing that runs meanwhile finds either the sources or the merged segment.
+//! A merge takes two *reviews*, the periodic passes of `upkeep.rs` over the archive. The first writes the merged
+//! segment, which then *covers* its sources: it has all their entries. A later review reads the merged segment back,
+//! and only then deletes the covered ones. Because of this delay, a listing that runs meanwhile finds either the
+//! sources or the merged segment.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,8 @@ impl<'a> SegmentMerger<'a> {
         self.first_seen.retain(|covering, _| coverage.contains_key(covering));
         for (covering, covered) in coverage {
             let seen_at = *self.first_seen.entry(covering).or_insert_with(|| copier.driver.now());
+            // Wait for a later review than the one that wrote or first saw the segment. Half an interval is enough to
+            // tell them apart. With a whole interval, the next regular review could come a moment too early.
             if copier.since(seen_at) < copier.policy.review_interval / 2 {
                 continue;
             }
@@ -62,7 +65,8 @@ impl<'a> SegmentMerger<'a> {
         Ok(())
     }
 
-    /// Writes one segment with the frames of several. The frames stay encrypted, so this needs no private key.
+    /// Writes one segment that covers all of `group`. It copies their *frames*, the compressed pieces of an object,
+    /// without decrypting them. So this needs no private key.
     async fn merge(&mut self, group: &[SegmentName]) -> Result<()> {
         let Some(sources) = self.read_all(group).await? else { return Ok(()) };
         let mut merged = Object::default();
@@ -73,6 +77,7 @@ impl<'a> SegmentMerger<'a> {
             merged.frames.extend(new_frames);
             merged.tip = source.tip;
         }
+        // Compresses or encrypts the frames that still lack it.
         merged.frames = self.ledger.seal(self.timeline, merged.frames).await?;
 
         let oldest = group[0];
@@ -100,6 +105,7 @@ fn find_coverage(catalog: &Catalog) -> BTreeMap<SegmentName, Vec<SegmentName>> {
     segments.sort_by_key(|segment| (segment.first, Reverse(segment.last)));
 
     let mut coverage: BTreeMap<SegmentName, Vec<SegmentName>> = BTreeMap::new();
+    // Among the segments so far, the one whose last entry is highest.
     let mut furthest: Option<SegmentName> = None;
     for segment in segments {
         match furthest {

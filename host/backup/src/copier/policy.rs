@@ -14,12 +14,13 @@ const REVIEWS_BEFORE_SHORTENING: u32 = 144;
 pub struct Policy {
     /// Time between two requests for new entries.
     pub interval: Duration,
-    /// Time between two reviews, in which the archive is listed again and tidied. The record is written ten times as
-    /// often.
+    /// Time between two reviews, in which the archive is listed again and tidied. The archive's record of its contents
+    /// and settings is written ten times as often.
     pub review_interval: Duration,
     /// The retention: every state up to this age stays in the archive, unless `snapshots_max` is exceeded. `None`
     /// continues with the retention that the archive has recorded.
     pub keep: Option<Duration>,
+    /// Maximum number of snapshots in a timeline, at least 1. Older ones are deleted, even within the retention.
     pub snapshots_max: usize,
     /// A snapshot is due once the log after the last snapshot is larger than both this limit and that snapshot.
     pub log_bytes_max: u64,
@@ -30,8 +31,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Writes the retention and the recipients into the promise of the timeline that is being copied. `uptime` is the
-    /// time for which the copier has run.
+    /// Writes the retention and the recipients into `promise`, the record's entry for the timeline that is being
+    /// copied. `uptime` is the time for which the copier has run.
     pub(super) fn apply_to(&self, promise: &mut Promise, uptime: Duration) {
         if let Some(keep) = self.keep {
             let wanted_us = microseconds(keep);

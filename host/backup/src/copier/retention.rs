@@ -1,7 +1,8 @@
-//! Deletes the objects that the retention no longer needs.
+//! Deletes the objects of a backup archive that the retention no longer needs. `upkeep.rs` calls this periodically.
 //!
-//! Each timeline keeps one snapshot from before the retention period, its *base*, and everything after it. Older
-//! objects are obsolete. An old timeline is deleted as a whole once a later one is as old as the retention.
+//! Each timeline (one history of the data) keeps one snapshot from before the retention period, its *base*, and
+//! everything after it. Older objects are obsolete. An old timeline is deleted as a whole once a later one is as old as
+//! the retention.
 
 use super::ledger::{Expiry, Ledger};
 use crate::error::Result;
@@ -37,7 +38,8 @@ fn oldest_snapshot_to_keep(ledger: &Ledger<'_>, timeline: TimelineId) -> Option<
 
 async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Result<()> {
     let obsolete = objects_before(ledger, timeline, base);
-    // Withdraw the promise first. Otherwise a reader could take the deletion for a loss.
+    // The archive's record lists the states that can be restored, and readers report a missing one as a loss. So remove
+    // the obsolete states from the record before their objects are deleted.
     let first_promised = ledger.contents().promise(timeline).first;
     if first_promised.is_some_and(|first| first < base.index) {
         ledger.expire(timeline, Expiry::Before(base.index)).await?;
@@ -47,7 +49,8 @@ async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) 
 
 async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()> {
     let mut obsolete = objects_before(ledger, timeline, AFTER_ALL_OBJECTS);
-    // The first timeline of a cluster may have a fence, which no catalog lists.
+    // The first timeline of a cluster may have a fence, an empty object that only release 0.1.2 reads. The catalog
+    // leaves it out, so add it here.
     if timeline.number == 1 {
         obsolete.push(FENCE);
     }

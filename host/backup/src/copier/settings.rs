@@ -1,7 +1,8 @@
 //! Chooses the settings with which a copier starts on a timeline: the retention, and the public keys to encrypt to.
 //!
-//! The archive's record stores both, so that a copier that is restarted without its flags neither deletes old states
-//! nor stops encrypting. The flags themselves are applied later, by [`Policy::apply_to`](super::Policy::apply_to).
+//! The archive's record stores both, in a [`Promise`] for each timeline (one history of the data). So a copier that is
+//! restarted without its flags neither deletes old states nor stops encrypting. The flags themselves are applied later,
+//! by [`Policy::apply_to`](super::Policy::apply_to).
 
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ fn choose_retention(ledger: &Ledger<'_>, timeline: TimelineId, promise: &mut Pro
     }
 }
 
-/// Returns false if an operator may have chosen a longer retention for this archive.
+/// Returns false if an operator may have chosen a longer retention, which the default would cut short. That is possible
+/// if the archive has or had a record, or if it has kept more snapshots than the default would.
 fn may_use_default_retention(ledger: &Ledger<'_>, timeline: TimelineId) -> bool {
     let contents = ledger.contents();
     let has_had_record = !contents.record.timelines.is_empty() || ledger.has_lost_record();
@@ -80,6 +82,8 @@ async fn check_recipients(ledger: &Ledger<'_>, recorded: &[String]) -> Result<()
         }
         return Ok(());
     }
+    // Without `--encrypt-to`, the recorded keys are used. If they were lost with the record, new objects would silently
+    // be written in plain text.
     let may_have_lost_keys = recorded.is_empty() && ledger.has_lost_record();
     if may_have_lost_keys && is_encrypted(ledger).await? {
         let text =

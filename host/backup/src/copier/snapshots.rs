@@ -1,13 +1,15 @@
 //! Decides when a snapshot is due, and copies it from a node to the archive.
 //!
-//! The snapshot's chunks are written first, packed into parts. Then the copy waits until the log has reached the
-//! snapshot's entry. Only then is the empty object written that marks the snapshot as complete.
+//! The snapshot's chunks are written first, packed into larger objects, its *parts*. Then the copy waits until the
+//! *tip*, the end of the copied log, has reached the snapshot's entry. Only then is the empty object written that marks
+//! the snapshot as complete.
 
 use std::time::Duration;
 
 use quorate_core::keys;
 use quorate_core::records::{Record as _, StateMeta};
 use quorate_core::snapshot::{SnapshotDecoder, checked_payload};
+use quorate_runtime::drive::Driver;
 
 use super::ledger::Ledger;
 use super::log::{LogCopy, PendingSnapshot};
@@ -22,10 +24,13 @@ use crate::tip::Tip;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
+/// Returns true if the newest state cannot be restored from the archive's snapshots, if the last snapshot is old, or if
+/// the log after it is long.
 pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let contents = ledger.contents();
     let catalog = contents.catalog(log.timeline);
     let Some(newest) = catalog.snapshots.last() else { return true };
+    // A span is a snapshot and the entries that follow it without a gap.
     let Some(span) = catalog.newest_span() else { return true };
     if log.is_broken() {
         return true;
@@ -38,7 +43,8 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     // Take a snapshot every day, or more often if the retention is shorter.
     let interval_us = contents.promise(log.timeline).keep_us.unwrap_or(DAY_US).min(DAY_US);
     let is_old = span.to_us.saturating_sub(newest.time_us) >= interval_us;
-    // The replicated time of an idle cluster stands still, so the time of the upload, which is its id, counts too.
+    // The replicated time of an idle cluster stands still, so check the wall clock too. The id of an upload is roughly
+    // the wall time at which it began (see `new_upload_id`).
     let wall_us = ledger.copier.driver.wall_us();
     let has_recent_upload =
         catalog.snapshots.iter().any(|snapshot| snapshot.upload.id.abs_diff(wall_us) < interval_us);
@@ -49,6 +55,13 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     has_gap_before_tip || has_lost_part || is_old || !has_recent_upload || is_log_long
 }
 
+/// Returns the wall time in microseconds, with its lowest 16 bits randomised. So two copiers are unlikely to choose the
+/// same id, and the id still shows when the upload began.
+fn new_upload_id(driver: &Driver) -> u64 {
+    driver.wall_us() ^ u64::from(u16::from_be_bytes(driver.random()))
+}
+
+/// Copies a snapshot from a node, in the three steps at the top of this file. Then saves the archive's record.
 pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     let driver = ledger.copier.driver;
     let timeline = log.timeline;
@@ -58,8 +71,7 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     }
 
     let snapshot = ledger.copier.source.begin_snapshot().await?;
-    // The random bits keep two copiers from choosing the same id.
-    let id = driver.wall_us() ^ u64::from(u16::from_be_bytes(driver.random()));
+    let id = new_upload_id(driver);
     let upload = Upload { index: snapshot.index(), id };
     let pending = PendingSnapshot { index: upload.index, began_at: driver.now() };
 
@@ -114,8 +126,10 @@ async fn copy_parts(
     Ok(name)
 }
 
-/// Waits until the copied log reaches the snapshot's entry, and returns the tip. If the snapshot's node has kept
-/// running all that time, the snapshot has the same history as the log.
+/// Waits until the copied log reaches the snapshot's entry, and returns the tip.
+///
+/// The snapshot and the log must belong to the same history. They could differ if the disks of the nodes were rolled
+/// back meanwhile. That needs a restart, so this fails if the snapshot's node has stopped.
 async fn wait_for_log(
     ledger: &Ledger<'_>,
     log: &LogCopy<'_>,
@@ -125,7 +139,7 @@ async fn wait_for_log(
     let mut delay = POLL_DELAY_MIN;
     loop {
         let tip = log.tip_that_reaches(pending);
-        // Fails if the node has stopped. This must come after the tip was read.
+        // This request only checks that the node still runs. It must come after the tip was read.
         snapshot.chunks().await?;
         if let Some(tip) = tip {
             return Ok(tip);

@@ -16,10 +16,11 @@ pub struct CopyStatus {
     pub oldest_us: Option<u64>,
     /// The retention of the timeline that is being copied.
     pub keep: Option<Duration>,
-    /// The time up to which the stored record shows that no command is missing.
+    /// The time up to which no command is missing, according to the record in the archive. 0 if there is no such time.
     pub recorded_complete_us: u64,
-    /// The losses that nobody has accepted.
+    /// Ranges of entries that the archive should have but lacks, except those that an operator has accepted.
     pub losses: Vec<Loss>,
+    /// Number of failures since this process started.
     pub failures: u64,
     /// The time and the message of the last failure.
     pub last_failure: Option<(Instant, String)>,
@@ -30,8 +31,9 @@ pub struct CopyStatus {
 pub struct NewestEntry {
     pub timeline: TimelineId,
     pub index: u64,
-    /// Start of the entry's span: every state from this time up to the entry can be restored.
+    /// Start of the entry's *span*, the run of entries without a gap: every state from this time on can be restored.
     pub from_us: u64,
+    /// Replicated time of the entry, in microseconds since the Unix epoch.
     pub time_us: u64,
     /// The moment at which this process first saw an entry with this time in the archive.
     seen_at: Instant,
@@ -40,11 +42,13 @@ pub struct NewestEntry {
 }
 
 impl NewestEntry {
-    /// Returns the time for which the archive may lack commands.
+    /// Returns the time for which the archive may lack commands. This is the age of the entry, or the time since the
+    /// archive was last known to be complete, whichever is shorter.
     pub fn age(&self, driver: &Driver) -> Duration {
         let since = |moment| driver.now().saturating_duration_since(moment);
         let by_wall_clock = Duration::from_micros(driver.wall_us().abs_diff(self.time_us));
-        // Take the greater age, so that a wrong wall clock can raise an alarm, but cannot hide one.
+        // The wall clock may be wrong, but the entry is at least as old as the moment when this process saw it. So a
+        // wrong clock can cause a false alarm, but cannot hide a backup that has stalled.
         let age = by_wall_clock.max(since(self.seen_at));
         match self.complete_at {
             Some(complete_at) => age.min(since(complete_at)),
@@ -86,7 +90,7 @@ impl CopyStatus {
         self.newest = span.map(|span| self.end_of(timeline, &span, now));
     }
 
-    /// Describes the last entry of a span. Keeps the moments of the previous newest entry where they still hold.
+    /// Describes the last entry of a span. Keeps the previous `seen_at` and `complete_at` where they still hold.
     fn end_of(&self, timeline: TimelineId, span: &Span, now: Instant) -> NewestEntry {
         let mut newest = NewestEntry {
             timeline,

@@ -11,7 +11,7 @@ use crate::tip::Tip;
 
 const CHUNKS_PER_PART: u64 = 16;
 
-/// The object is one segment, as a node sent it.
+/// Decodes an object with log entries. Its bytes are exactly those that a node sent.
 pub(super) fn decode_segment(
     bytes: Bytes,
     cluster: ClusterId,
@@ -26,11 +26,12 @@ pub(super) fn decode_segment(
     if first != name.first || last != name.last {
         return Err(format!("it has the entries {first} to {last}"));
     }
+    // Format 1 does not store the tip, the digest of the last entries. So compute it.
     let tip = Tip::after(first.saturating_sub(1), name.time_us).extended(&segment.entries);
     Ok(Object { tip: Some(tip), frames: vec![Frame::plain(last, bytes)] })
 }
 
-/// The object is a run of a snapshot's chunks, each with its own checksum.
+/// Decodes a part of a snapshot: consecutive chunks, each with its own checksum.
 pub(super) fn decode_part(bytes: &Bytes, part_number: u64) -> Result<Object, String> {
     let chunk_numbers = part_number.saturating_mul(CHUNKS_PER_PART)..u64::MAX;
     let mut frames = Vec::new();

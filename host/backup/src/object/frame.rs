@@ -1,5 +1,5 @@
-//! A frame is the unit of compression and encryption in an object. Its content is a segment as a node sent it, or a
-//! chunk of a snapshot. [`super`] shows its layout.
+//! A frame is the unit of compression and encryption in an object. Its content is a segment of log entries as a node
+//! sent it, or a chunk of a snapshot. [`super`] shows its layout.
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub(crate) struct Frame {
 enum Coding {
     Plain = 0,
     Zstd = 1,
-    /// Compressed, and then encrypted.
+    /// Compressed, and then encrypted with age.
     Age = 2,
 }
 
@@ -40,7 +40,7 @@ impl Frame {
         self.coding == Coding::Age
     }
 
-    /// Compresses the frame, and encrypts it if there are recipients. Skips a step that is already done.
+    /// Compresses the frame, and encrypts it if there are recipients (public keys). Skips a step that is already done.
     pub(crate) fn seal(mut self, recipients: &[Recipient]) -> io::Result<Self> {
         if self.coding == Coding::Plain {
             let compressed = zstd::bulk::compress(&self.bytes, zstd::DEFAULT_COMPRESSION_LEVEL)?;

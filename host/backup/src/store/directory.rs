@@ -19,7 +19,7 @@ use super::{Store, check_length};
 
 /// Directory for files that are being written.
 const INCOMING: &str = "incoming";
-/// An older incoming file was left by a process that was killed.
+/// An incoming file that is older than this was left behind by a process that was killed.
 const INCOMING_AGE_MAX: Duration = Duration::from_secs(3600);
 /// Levels of directories above an object.
 const DEPTH: usize = 2;
@@ -92,7 +92,8 @@ fn write_durably(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     // This does not create `incoming/`. If the archive's disk is unmounted, the write must fail, and not begin
     // a second archive below the mount point.
     let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
-    // If root writes the file, the archive's owner must still be able to read it. For other users, this call may fail.
+    // If the superuser writes the file, the archive's owner must still be able to read it. For other users, `fchown`
+    // may fail, which is ignored.
     let owner = fs::metadata(root)?.uid();
     let _ = fchown(&file, Some(owner), None);
     file.write_all(bytes)?;

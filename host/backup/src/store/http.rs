@@ -50,23 +50,25 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // object_store sets this option only for the local service, which no proxy can reach.
+        // object_store sets this option only for the local service, so the option tells the two clients apart.
         let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let is_local = allow_http.is_some_and(|value| value == "true");
         let dialer = Dialer {
             tls: self.tls.clone(),
+            // No proxy can reach the local service.
             proxies: if is_local { None } else { Some(Arc::clone(&self.proxies)) },
-            time_max: duration_option(options, ClientConfigKey::ConnectTimeout)?,
+            connect_timeout: duration_option(options, ClientConfigKey::ConnectTimeout)?,
         };
-        let time_max = if is_local {
+        let request_timeout = if is_local {
             LOCAL_SERVICE_TIMEOUT
         } else {
             duration_option(options, ClientConfigKey::Timeout)?
         };
         let token = if is_local { self.container_token.clone() } else { None };
-        let mut pool = Pool::builder(TokioExecutor::new());
-        pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME_MAX);
-        Ok(HttpClient::new(Client { pool: pool.build(dialer.clone()), dialer, time_max, token }))
+        let mut builder = Pool::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME_MAX);
+        let pool = builder.build(dialer.clone());
+        Ok(HttpClient::new(Client { pool, dialer, request_timeout, token }))
     }
 }
 
@@ -85,8 +87,8 @@ fn duration_option(
 struct Client {
     pool: Pool<Dialer, HttpRequestBody>,
     dialer: Dialer,
-    /// Timeout for a request together with its response.
-    time_max: Duration,
+    /// Includes the time to read the response.
+    request_timeout: Duration,
     /// The container's token. Only a client for the local service has it.
     token: Option<HeaderValue>,
 }
@@ -95,7 +97,8 @@ impl Client {
     /// Adds the container's token and the proxy's password, where a request needs them.
     fn authorize(&self, request: &mut HttpRequest, url: &Uri) {
         let headers = request.headers_mut();
-        // object_store sends an empty token if it has read `/dev/null` as the token's file (see `variables.rs`).
+        // object_store insists on a file for the container's token. If there is none, `variables.rs` names `/dev/null`,
+        // so the header is empty. Replace it with the real token, or drop it.
         if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
             headers.remove(AUTHORIZATION);
             if let Some(token) = &self.token {
@@ -122,15 +125,16 @@ impl HttpService for Client {
             let response = self.pool.request(request).await?;
             let mut response = outbound::receive(response, OBJECT_BYTES_MAX as usize).await?;
             if is_listing {
+                // Other programs may have stored keys in the bucket that object_store cannot parse.
                 response = response
                     .map(|body| without_foreign_keys(&String::from_utf8_lossy(&body)).into());
             }
             Ok::<_, AnyError>(response.map(Into::into))
         };
-        let why = match timeout(self.time_max, exchange).await {
+        let why = match timeout(self.request_timeout, exchange).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => ErrorChain(&*error).to_string(),
-            Err(_) => format!("no answer in {:?}", self.time_max),
+            Err(_) => format!("no answer in {:?}", self.request_timeout),
         };
         // object_store repeats a request after this kind of error. All requests of an archive may be repeated.
         Err(HttpError::new(HttpErrorKind::Request, io::Error::other(why)))
@@ -147,8 +151,7 @@ struct Dialer {
     tls: outbound::Connector,
     /// `None` connects directly.
     proxies: Option<Arc<Matcher>>,
-    /// Timeout for opening a connection.
-    time_max: Duration,
+    connect_timeout: Duration,
 }
 
 impl Dialer {
@@ -169,6 +172,7 @@ impl Dialer {
             let inner = self.tls.connect(proxy.uri()).await.map_err(|error| failed(&error))?;
             return Ok(Stream { inner, is_proxy: true });
         }
+        // The tunnel needs a dialer for its own connection to the proxy.
         let direct = Self { proxies: None, ..self.clone() };
         let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
         if let Some(password) = proxy.basic_auth() {
@@ -189,7 +193,7 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let time_max = self.time_max;
+        let time_max = self.connect_timeout;
         let opening = self.clone().open(url);
         Box::pin(async move {
             let opened = timeout(time_max, opening).await;

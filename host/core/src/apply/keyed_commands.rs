@@ -1,5 +1,12 @@
 //! Exactly-once execution of commands with an idempotency key, or with a number in a sequence. They need no session,
 //! so a client can repeat them through any node. [`crate::idempotency`] explains how long their responses stay.
+//!
+//! - The *lifetime* of a response is five minutes, or an hour.
+//! - A response is stored under the *period* of time in which its command ran, and expires with that period.
+//! - Periods follow the *key clock*, which counts the minutes that leaders report.
+//! - A *shelf* holds the periods of one lifetime and one length. A period is a minute long, or at lower core levels as
+//!   long as the lifetime.
+//! - The *ledger* of a lifetime has its key clock, and the total size of its stored responses.
 
 use quorate_protocol::v2::KeyLifetime;
 
@@ -15,7 +22,8 @@ use crate::result::{OperationResult, Refusal, Response, Shortage};
 use crate::state::{Fault, KeyRange, Order, StateView as _, Visit, key_after};
 use crate::{keys, levels};
 
-/// Number of expired responses that a command deletes. It adds at most two records, so their number shrinks.
+/// Number of expired responses of each shelf that a command deletes. A command adds at most two records, its response
+/// and the progress of its sequence. So a backlog of expired ones shrinks.
 const DELETED_PER_COMMAND: usize = 4;
 /// Number of expired responses of each shelf that `ExpireKeys` deletes.
 const DELETED_PER_EXPIRY: usize = 1024;
@@ -33,53 +41,57 @@ impl EntryExecutor<'_> {
         self.keyed_command(command, Some(user), payload)
     }
 
+    /// Answers a repeat with its stored response. Otherwise runs the command, stores the response, and deletes a few
+    /// expired ones. A command with a position also advances its sequence (`sequences.rs`).
     pub(super) fn keyed_command(
         &mut self,
         command: &KeyedCommandHeader,
         user: Option<&str>,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
-        let step = match command.position {
+        let sequence_step = match command.position {
             Some(position) => Some(self.check_position(position)?),
             None => None,
         };
-        // The response is stored under the command's number in its sequence, or else under its idempotency key.
+        // The response is stored under the command's idempotency key. If the command has only a number, it is stored
+        // under the id of its sequence and this number.
         let numbered = command.position.filter(|position| !position.has_key);
-        let (lifetime, key) = match numbered {
+        let (lifetime, id) = match numbered {
             Some(position) => (KeyLifetime::Minutes, position.sequence),
             None => (command.lifetime, command.key),
         };
-        let key_in = |period| match numbered {
-            Some(position) => keys::in_sequence(period, &key, position.number),
-            None => keys::keyed_response(period, &key),
+        let state_key_in = |period| match numbered {
+            Some(position) => keys::in_sequence(period, &id, position.number),
+            None => keys::keyed_response(period, &id),
         };
         let mut ledger = self.key_ledger(lifetime)?;
-        let is_known_new = step.as_ref().is_some_and(|step| step.is_known_new());
+        let is_known_new = sequence_step.as_ref().is_some_and(|step| step.is_known_new());
         if !is_known_new
-            && let Some((_, cached)) = self.find_record(lifetime, &ledger, &key, key_in)?
+            && let Some((_, cached)) = self.find_record(lifetime, &ledger, &id, state_key_in)?
         {
-            // Another sender may have used the idempotency key. Later commands need not wait for this one then.
-            if let Some(step) = step {
+            // The response may come from a different sender with the same idempotency key. Advance the sequence anyway,
+            // so that its later commands do not wait for this one.
+            if let Some(step) = sequence_step {
                 self.advance_sequence(step)?;
             }
             return self.answer_repeat(command, cached);
         }
-        if let Some(step) = &step {
+        if let Some(step) = &sequence_step {
             step.check_not_late()?;
         }
         let call = self.run_keyed_command(command, user, payload, &ledger)?;
         let response = self.response_to_keep(&call.response);
         let cached =
             CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
-        let key = key_in(KeyPeriod::current(lifetime, ledger.minute, self.level));
+        let state_key = state_key_in(KeyPeriod::current(lifetime, ledger.minute, self.level));
         let value = cached.to_bytes();
-        ledger.bytes += (key.len() + value.len()) as u64;
-        self.records.put_bytes(key, value);
+        ledger.bytes += (state_key.len() + value.len()) as u64;
+        self.records.put_bytes(state_key, value);
         self.delete_expired(lifetime, DELETED_PER_COMMAND, &mut ledger)?;
         if self.level >= levels::KEY_CLOCK {
             self.records.put(keys::key_ledger(lifetime), &ledger);
         }
-        if let Some(step) = step {
+        if let Some(step) = sequence_step {
             self.advance_sequence(step)?;
         }
         self.commit_call(call.changes)?;
@@ -99,6 +111,7 @@ impl EntryExecutor<'_> {
         {
             return Err(Refusal::NoSession.into());
         }
+        // The payload is encoded for one module. During a migration, `check_payload` gives the better reason to refuse.
         let is_for_active_module =
             self.active.as_ref().is_some_and(|active| active.hash == *module);
         if !self.is_migrating() && !is_for_active_module {
@@ -106,12 +119,13 @@ impl EntryExecutor<'_> {
         }
         self.check_payload(payload.len())?;
         self.check_budget()?;
-        // Users leave half of the room to clients.
+        // Users, who are not trusted, may fill only half of the space for responses. The rest is reserved for clients.
         let bytes_max = if user.is_some() { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
         if ledger.bytes >= bytes_max {
             return Err(Shortage::Keys.into());
         }
-        // The stored response takes space. But clients must be able to delete data from a full disk.
+        // Storing the response takes space. So on a full disk, only a command that shrinks the data may run. Levels
+        // without a key clock do not have this rule.
         let has_key_clock = self.level >= levels::KEY_CLOCK;
         let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
@@ -120,6 +134,7 @@ impl EntryExecutor<'_> {
         call
     }
 
+    /// Returns the ledger of a lifetime. Levels without a key clock store none, and use the replicated time instead.
     pub(super) fn key_ledger(&self, lifetime: KeyLifetime) -> Result<KeyLedger, Fault> {
         if self.level >= levels::KEY_CLOCK {
             return KeyLedger::read(&self.records, lifetime);
@@ -127,27 +142,28 @@ impl EntryExecutor<'_> {
         Ok(KeyLedger { minute: idempotency::minute(self.meta.time_us), ..KeyLedger::default() })
     }
 
-    /// Searches the valid periods for a record of the idempotency key or sequence `key`, and returns the record with
-    /// its period. `key_in` returns the key of the state that the record would have in a given period.
+    /// Searches the valid periods for a record, and returns it with its period. `id` is an idempotency key, or the id
+    /// of a sequence. `state_key_in` returns the key under which the record would be stored in a given period.
     pub(super) fn find_record<R: Record>(
         &self,
         lifetime: KeyLifetime,
         ledger: &KeyLedger,
-        key: &[u8; 16],
-        key_in: impl Fn(KeyPeriod) -> Vec<u8>,
+        id: &[u8; 16],
+        state_key_in: impl Fn(KeyPeriod) -> Vec<u8>,
     ) -> Result<Option<(KeyPeriod, R)>, Fault> {
         let minute = ledger.minute;
         let level = self.level;
         let read = |period: KeyPeriod| -> Result<Option<(KeyPeriod, R)>, Fault> {
-            let record: Option<R> = self.records.read(&key_in(period))?;
+            let record: Option<R> = self.records.read(&state_key_in(period))?;
             Ok(record.map(|record| (period, record)))
         };
         if let found @ Some(_) = read(KeyPeriod::current(lifetime, minute, level))? {
             return Ok(found);
         }
+        // Bloom filters, if the node has them, rule out most past periods. They never change the result.
         let periods = match self.base.key_filters() {
             Some(filters) if level >= levels::SEQUENCES => {
-                filters.periods_of(self.base, key, lifetime, minute, level)?
+                filters.periods_of(self.base, id, lifetime, minute, level)?
             }
             _ => KeyPeriod::past(lifetime, minute, level).collect(),
         };
@@ -159,6 +175,8 @@ impl EntryExecutor<'_> {
         Ok(None)
     }
 
+    /// Answers a repeated command with its stored response. Refuses a different command with the same idempotency key,
+    /// and a repeat whose response was too large to keep.
     fn answer_repeat(
         &mut self,
         command: &KeyedCommandHeader,
@@ -173,8 +191,8 @@ impl EntryExecutor<'_> {
         self.answer_from_cache(cached)
     }
 
-    /// [`Response::Void`] stands for a response that is too large. It tells the client that the command
-    /// took effect, so an error is cut instead.
+    /// Returns the response to store. One that is too large becomes [`Response::Void`], which tells a repeat that the
+    /// command took effect. That would be wrong for an application error, so its payload is truncated instead.
     fn response_to_keep(&self, response: &Response) -> Response {
         let excess = response.bytes().saturating_sub(KEPT_BYTES_MAX) as usize;
         match response {
@@ -187,6 +205,7 @@ impl EntryExecutor<'_> {
         }
     }
 
+    /// Advances the key clock by `minutes`. Deletes expired responses, and the filters of their periods.
     pub(super) fn expire_keys(&mut self, minutes: u32) -> Result<OperationResult, EarlyExit> {
         if self.level < levels::KEY_CLOCK {
             return Err(Refusal::Superseded.into());
@@ -227,6 +246,7 @@ impl EntryExecutor<'_> {
             }
             let range = oldest.records_before(&self.records)?;
             match self.delete_records(*shelf, range, count, ledger)? {
+                // The next scan begins after the deleted records, so that it does not walk over their tombstones.
                 Some(last) => {
                     self.records.put_bytes(keys::keyed_responses_begin(*shelf), key_after(&last));
                 }
@@ -251,6 +271,8 @@ impl EntryExecutor<'_> {
         })?;
         let last = found.last().map(|(key, _)| key.clone());
         for (key, value) in found {
+            // The ledger does not count responses from before the key clock started. Shelves with periods of a minute
+            // came with a later level, so all their records count.
             let is_in_ledger = shelf.is_by_minute()
                 || records::decode::<CachedResponse>(&key, &value)?.index >= ledger.counted_from;
             if is_in_ledger {

@@ -4,11 +4,11 @@
 //! steps, each in an entry of its own. The leader proposes the next step by its number, so a new
 //! leader can continue, and a repeated step has no effect.
 //!
-//! After the last step, the new module prepares the data in further steps, which follow the same
-//! rules. It also does so if both modules have the same state version.
+//! After the last step, the new module *prepares* the data (it fills its indexes) in further steps, which follow the
+//! same rules. It also does so if both modules have the same state version.
 //!
-//! The first change of each key saves its undo value. Queries read the undo values until the
-//! migration is complete. If a step fails, they restore the data, also in several entries.
+//! The first change of each key saves the old value as its *undo value*. Queries read the undo values until the
+//! migration is complete. If a step fails, the undo values restore the data, also in several entries.
 //!
 //! Meanwhile commands and new sessions are refused, and timers do not fire. Sessions can still end,
 //! and clients can acknowledge requests. The module gets these events afterwards, in order.
@@ -29,22 +29,22 @@ use crate::records::{
 use crate::result::{OperationResult, Refusal, Response};
 use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty, key_after};
 
-/// Number of steps of a migration. If it needs more, it fails as if it was out of fuel.
+/// Maximum number of steps of a migration. If it needs more, it fails as if it was out of fuel.
 pub const MIGRATION_STEPS_MAX: u32 = 1 << 20;
-/// Bytes of the cursor that a step leaves for the next one.
+/// Maximum size of the cursor that a step leaves for the next one.
 const CURSOR_BYTES_MAX: usize = 4096;
-/// Number of keys that a step can write. The last step has no such limit.
+/// Maximum number of keys that a step can write. The last step has no such limit.
 const STEP_KEYS_MAX: usize = 65_536;
-/// Bytes of undo values that a step can need. The last step has no such limit.
+/// Maximum bytes of undo values that a step can add. The last step has no such limit.
 const STEP_UNDO_BYTES_MAX: usize = 32 << 20;
-/// Number of undo values that one entry restores or deletes.
+/// Maximum number of undo values that one entry restores or deletes.
 const UNDO_VALUES_MAX: usize = 4096;
-/// Bytes of undo values that one entry restores or deletes. The last value may exceed the limit.
+/// Maximum bytes of undo values that one entry restores or deletes. The last value may exceed the limit.
 const UNDO_BYTES_MAX: usize = 4 << 20;
-/// Number of deferred events that one entry delivers.
+/// Maximum number of deferred events that one entry delivers.
 const EVENTS_MAX: usize = 1024;
 
-/// Response of a migration that leaves the data as it is.
+/// The response with which a module says that its migration leaves the data as it is.
 const UNCHANGED: &[u8] = b"unchanged";
 
 /// Keys of undo values, and the values.
@@ -70,7 +70,8 @@ impl EntryExecutor<'_> {
         Ok(self.continue_with(Migration { cursor, ..migration }))
     }
 
-    /// Aborts the migration if its old module is to be activated. Refuses all other activations.
+    /// Handles an activation of the module `hash` during a migration. Activating the old module, which is still active,
+    /// aborts the migration. All other activations are refused.
     pub(super) fn activate_during_migration(
         &mut self,
         migration: Migration,
@@ -103,6 +104,7 @@ impl EntryExecutor<'_> {
         result
     }
 
+    /// Runs the next step, and commits it. After the last step, activates the new module.
     fn try_step(&mut self, migration: &Migration) -> Result<OperationResult, EarlyExit> {
         if migration.number >= MIGRATION_STEPS_MAX {
             return Err(trapped(Trap::OutOfFuel));
@@ -117,8 +119,10 @@ impl EntryExecutor<'_> {
         Ok(self.continue_with(Migration { cursor, ..migration }))
     }
 
-    /// Runs the next step. The last step of the migration includes the first step of the preparation.
-    /// The changes are not committed yet.
+    /// Calls the module for the next step, and returns its changes without committing them.
+    ///
+    /// The last step of the migration also runs the first step of the preparation, and switches `migration` to
+    /// [`MigrationDirection::Prepare`].
     pub(super) fn run_step(
         &mut self,
         migration: &mut Migration,
@@ -134,10 +138,12 @@ impl EntryExecutor<'_> {
         if self.level < levels::PREPARATION {
             return Ok(CompletedCall::unprepared(call.changes));
         }
-        let is_empty = migration.number == 0
+        let is_unchanged = migration.number == 0
             && call.changes.writes.is_empty()
             && matches!(&call.response, Response::Success(response) if response == UNCHANGED);
-        if is_empty && self.level >= levels::EMPTY_MIGRATIONS {
+        if is_unchanged && self.level >= levels::EMPTY_MIGRATIONS {
+            // The old module's indexes are still valid. Treat both state versions as equal, so that
+            // `describe_active_module` tells the new module about them.
             migration.from = migration.next.manifest.state_version;
         }
         migration.direction = MigrationDirection::Prepare;
@@ -156,7 +162,8 @@ impl EntryExecutor<'_> {
         // A response is far below 4 GiB.
         let length = (description.len() as u32).to_le_bytes();
         let body = [&length[..], &description, &migration.cursor].concat();
-        // A step is the only operation of its entry, so there are no other writes.
+        // Lend the earlier writes to the module for this call, and take them back afterwards. That overwrites nothing,
+        // because a step is the only operation of its entry.
         self.module.writes = earlier.writes;
         let module = migration.next.hash;
         let call = self.call_export(module, Export::Prepare, tag::PREPARE, &body)?;
@@ -170,7 +177,8 @@ impl EntryExecutor<'_> {
         Ok(CompletedCall { changes: earlier, ..call })
     }
 
-    /// Returns what the active module says about its data. Empty if a migration has changed the data.
+    /// Returns the active module's description of its indexes, so that the new module need not fill them again. It is
+    /// empty if a migration has changed the data, or if the module gives none.
     fn describe_active_module(&mut self, migration: &Migration) -> Result<Vec<u8>, Fault> {
         let is_migrated = migration.from != migration.next.manifest.state_version;
         let active = self.active.as_ref().map(|active| active.hash).filter(|_| !is_migrated);
@@ -181,6 +189,8 @@ impl EntryExecutor<'_> {
         }
     }
 
+    /// Calls the export that migrates the data. The new module migrates up, and the active one migrates down. Only the
+    /// steps after the first get their number and a cursor.
     fn call_migration_step(
         &mut self,
         migration: &Migration,
@@ -207,19 +217,19 @@ impl EntryExecutor<'_> {
         Ok(self.call_export(module, export, tag, &body)?.require_success()?)
     }
 
-    /// Takes over the writes of a step, and saves undo values. Returns the cursor for the next
-    /// step. Changes nothing if the step has written too much.
+    /// Commits the writes of a step that is not the last, and saves undo values. Stores its effects for the activation.
+    /// Returns the cursor for the next step. Changes nothing if the step has written too much.
     fn save_step(
         &mut self,
         migration: &Migration,
         call: CompletedCall,
     ) -> Result<Vec<u8>, EarlyExit> {
         let CallChanges { writes, effects } = call.changes;
-        // A step of the preparation may include the last step of the migration.
+        // The preparation is exempt, because its first step includes the last step of the migration.
         if writes.len() > STEP_KEYS_MAX && migration.direction != MigrationDirection::Prepare {
             return Err(trapped(Trap::WriteLimit));
         }
-        let (mut undo_values, mut bytes) = (Vec::new(), 0);
+        let (mut undo_values, mut undo_bytes) = (Vec::new(), 0);
         for (key, _) in writes.iter() {
             let undo_key = keys::undo(key);
             // An earlier step may have saved the value.
@@ -227,14 +237,15 @@ impl EntryExecutor<'_> {
                 continue;
             }
             let old = self.base.get(key)?;
-            bytes += key.len() + old.as_ref().map_or(0, |value| value.len());
-            if bytes > STEP_UNDO_BYTES_MAX {
+            undo_bytes += key.len() + old.as_ref().map_or(0, |value| value.len());
+            if undo_bytes > STEP_UNDO_BYTES_MAX {
                 return Err(trapped(Trap::WriteLimit));
             }
             undo_values.push((undo_key, UndoValue(old)));
         }
         undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
         self.module.writes.merge(writes);
+        // Effects, such as timers, come only from the last step of the migration. They wait for the preparation.
         if !effects.is_empty() {
             self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
         }
@@ -251,10 +262,12 @@ impl EntryExecutor<'_> {
         call: CompletedCall,
     ) -> Result<OperationResult, Fault> {
         let mut migration = migration.enter(MigrationPhase::DeliveringEvents);
+        // The new module may ask for a *replay*: to be told about each existing session.
         if let Some(replay) = session_replay::requested_by(&call) {
             migration.cursor = replay.to_bytes();
         }
         let mut changes = call.changes;
+        // Insert the deferred effects at the front, because they are older.
         changes.effects.splice(..0, self.take_deferred_effects()?);
         self.activate_and_deliver(migration, ActivationKind::Change, changes)
     }
@@ -283,13 +296,14 @@ impl EntryExecutor<'_> {
         Ok(effects)
     }
 
-    /// From the next step on, restores the old data.
+    /// Drops the argument and the deferred effects. The next steps restore the old data.
     fn abort_migration(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
         self.take_deferred_effects()?;
         Ok(self.continue_with(migration.enter(MigrationPhase::Undoing)))
     }
 
+    /// Restores the next batch of undo values. After the last one, delivers the deferred events to the old module.
     fn undo_changes(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         let (undo_values, is_last) = self.next_undo_values()?;
         for (key, UndoValue(value)) in undo_values {
@@ -308,12 +322,13 @@ impl EntryExecutor<'_> {
         self.deliver_events(migration)
     }
 
-    /// Calls the hooks for deferred events, and then replays the sessions, until the budget of the entry
-    /// is used up.
+    /// Calls the module for each deferred event, and then for each session to replay (`session_replay.rs`). If the
+    /// budget of the entry runs out, the next step continues. Otherwise only the undo values are left to delete.
     fn deliver_events(&mut self, mut migration: Migration) -> Result<OperationResult, Fault> {
         let (mut start, end) = keys::deferred_events();
         for delivered in 0.. {
             let event = self.next_deferred_event((start.clone(), end.clone()))?;
+            // In this phase, the cursor is empty once no session is left to replay.
             if event.is_none() && migration.cursor.is_empty() {
                 break;
             }
@@ -332,6 +347,7 @@ impl EntryExecutor<'_> {
             let is_success = self.call_hook_now(Some(event.session), event.tag, |input| {
                 input.extend_from_slice(&event.body);
             })?;
+            // If the module has failed at the end of a session, a timer repeats the event.
             if !is_success && event.tag == tag::SESSION_EXPIRED {
                 let retry = TimerEvent::SessionEnd(event.session);
                 self.retry_event(retry, self.meta.time_us, event.body)?;
@@ -352,22 +368,23 @@ impl EntryExecutor<'_> {
         Ok(if is_last { self.end_migration() } else { self.continue_with(migration) })
     }
 
-    /// Returns the undo values for one entry. The flag is true if there are no others.
+    /// Returns as many undo values as one entry may handle, and true if this is the last batch.
     fn next_undo_values(&self) -> Result<(UndoValues, bool), Fault> {
-        let (mut values, mut total, mut is_last) = (Vec::new(), 0, true);
+        let (mut values, mut total_bytes, mut is_last) = (Vec::new(), 0, true);
         let key_of = |key: &[u8]| Some(key.to_vec());
         records::scan(self.base, keys::undos(), key_of, |key: Vec<u8>, value, bytes| {
-            if values.len() == UNDO_VALUES_MAX || total >= UNDO_BYTES_MAX {
+            if values.len() == UNDO_VALUES_MAX || total_bytes >= UNDO_BYTES_MAX {
                 is_last = false;
                 return Visit::Stop;
             }
-            total += key.len() + bytes;
+            total_bytes += key.len() + bytes;
             values.push((key, value));
             Visit::More
         })?;
         Ok((values, is_last))
     }
 
+    /// Stores the migration with the number of its next step, which the leader then proposes.
     fn continue_with(&mut self, migration: Migration) -> OperationResult {
         let number = migration.number.saturating_add(1);
         let migration = Migration { number, ..migration };
@@ -382,9 +399,10 @@ impl EntryExecutor<'_> {
         OperationResult::Stepped { next: None }
     }
 
-    /// Keeps an event until the migration has ended. A session has at most one deferred
-    /// acknowledgement, because a later one includes the earlier ones. So there are at most two
-    /// events for each session.
+    /// Keeps an event until the migration has ended. `tag` is the kind of the call that the module will get.
+    ///
+    /// A later acknowledgement replaces the earlier one of its session, which it includes. So a session has at most two
+    /// deferred events: an acknowledgement, and its end.
     pub(super) fn defer_event(
         &mut self,
         session: Option<SessionId>,
@@ -397,10 +415,11 @@ impl EntryExecutor<'_> {
         let mut key = keys::deferred_event(self.operation.id, self.operation.deferred_events);
         self.operation.deferred_events += 1;
         if tag == tag::REQUEST_ACKNOWLEDGED {
-            let acknowledgement = keys::deferred_acknowledgement(session);
-            match self.records.get(&acknowledgement)? {
-                Some(earlier) => key = earlier.to_vec(),
-                None => self.records.put_bytes(acknowledgement, key.as_slice()),
+            // This record holds the key of the session's deferred acknowledgement, if it has one.
+            let pointer_key = keys::deferred_acknowledgement(session);
+            match self.records.get(&pointer_key)? {
+                Some(earlier_key) => key = earlier_key.to_vec(),
+                None => self.records.put_bytes(pointer_key, key.as_slice()),
             }
         }
         self.records.put(key, &DeferredEvent { session, tag, body });
@@ -425,8 +444,7 @@ fn trapped(trap: Trap) -> EarlyExit {
     NotActivated::Failed(Response::Trapped(trap)).into()
 }
 
-/// Checks a module call that wants another step. Only migrations and preparations have steps.
-/// Only the last step may
+/// Checks a module call that wants another step. Only migrations and preparations have steps. Only the last step may
 /// have effects, because effects cannot be undone.
 ///
 /// # Errors

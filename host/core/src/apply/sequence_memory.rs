@@ -1,11 +1,14 @@
 //! Refuses a repeat whose response has expired. Otherwise it would run as a new command.
 //!
-//! The response to a numbered command lasts for minutes, and a client can be suspended for much longer. So the cluster
-//! knows for each sequence up to which number it may have forgotten responses:
+//! A *sequence* is the numbered commands of a client without a session. Suppose that a client sends command 7, is
+//! suspended for an hour, and then repeats it. The response has expired after some minutes, so the repeat looks new.
+//! To refuse it, the cluster remembers up to which number it may have forgotten the responses of each sequence:
 //!
-//! - A small record of the sequence has this number. It stays for three days after the last command.
-//! - After that, the *horizon* stands in for the record. It is the highest number of all deleted records. This works
-//!   for a client whose numbers are dates, because its new numbers are above the horizon. Small numbers have no horizon.
+//! - Each sequence has a small record with this number. The record stays for three days after the last command.
+//! - After that, the record is deleted, and one number for all sequences replaces it: the *horizon*. This protects only
+//!   clients that use *dates* (timestamps) as their numbers. The horizon is the highest date in any deleted record. A
+//!   repeat from such a record is at or below the horizon, and is refused. A new command has a later date, and runs.
+//!   A client that counts 1, 2, 3 is not protected once its record is deleted.
 //!
 //! Neither rule asks the client how long it has slept.
 
@@ -17,14 +20,17 @@ use crate::keys;
 use crate::records::decode;
 use crate::state::{Fault, Order, StateView as _, Visit};
 
-/// A number from here on is a date: microseconds since 1970.
+/// A command's number counts as a date, in microseconds since 1970, if it is at least this large (September 2001).
 const FIRST_DATE: u64 = 1_000_000_000_000_000;
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
-/// Time for which a record outlasts the last command of its sequence, in minutes of the key clock.
+/// Time for which a record outlasts the last command of its sequence, in minutes of the
+/// [key clock](crate::idempotency).
 const KEPT_MINUTES: u64 = 3 * 24 * 60;
-/// A response outlasts the interval of its command, and the next one.
+/// The key clock is divided into intervals of this length. A response is still stored during the interval of its
+/// command, and during the next one.
 const INTERVAL_MINUTES: u64 = 3;
-/// Number of records that a new one examines for deletion. Ids are random, so these are a fair sample.
+/// Number of existing records that are examined for deletion when a sequence begins. Ids are random, so these are a
+/// fair sample.
 const EXAMINED_RECORDS: usize = 4;
 
 /// The numbers of a sequence that were executed, by their age.
@@ -32,10 +38,11 @@ const EXAMINED_RECORDS: usize = 4;
 struct SequenceRecord {
     /// Time of the key clock at the last command.
     minute: u64,
+    /// Highest number so far.
     highest: u64,
     /// Highest number before the interval of `minute`.
     earlier: u64,
-    /// Highest number before the previous interval. Its response may have expired.
+    /// Highest number before the previous interval. The responses up to this number may have expired.
     forgotten: u64,
 }
 
@@ -51,6 +58,8 @@ struct_records! {
 }
 
 impl SequenceRecord {
+    /// Advances the record to `minute`. With each new interval, `highest` becomes `earlier`, and `earlier` becomes
+    /// `forgotten`.
     fn aged_to(self, minute: u64) -> Self {
         let Self { highest, earlier, .. } = self;
         match (minute / INTERVAL_MINUTES).saturating_sub(self.minute / INTERVAL_MINUTES) {
@@ -64,6 +73,7 @@ impl SequenceRecord {
 /// The cluster's knowledge of a sequence, at one of its commands.
 pub(super) struct SequenceMemory {
     record: SequenceRecord,
+    /// False if the state has no record of the sequence yet.
     is_stored: bool,
 }
 
@@ -75,7 +85,7 @@ impl SequenceMemory {
 }
 
 impl EntryExecutor<'_> {
-    /// `minute` is the time of the key clock.
+    /// Reads the record of a sequence, or derives one from the horizon. `minute` is the time of the key clock.
     pub(super) fn recall_sequence(
         &self,
         position: &SequencePosition,
@@ -86,8 +96,9 @@ impl EntryExecutor<'_> {
         if let Some(record) = stored {
             return Ok(SequenceMemory { record: record.aged_to(minute), is_stored: true });
         }
-        let floor = if position.number >= FIRST_DATE { self.horizon()?.date } else { 0 };
-        let record = SequenceRecord { minute, highest: floor, earlier: floor, forgotten: floor };
+        let horizon = if position.number >= FIRST_DATE { self.horizon()?.date } else { 0 };
+        let record =
+            SequenceRecord { minute, highest: horizon, earlier: horizon, forgotten: horizon };
         Ok(SequenceMemory { record, is_stored: false })
     }
 
@@ -109,10 +120,12 @@ impl EntryExecutor<'_> {
         Ok(self.records.read(keys::SEQUENCE_HORIZON)?.unwrap_or_default())
     }
 
-    /// Deletes expired records beside that of a new sequence, so that their number follows the rate of new ones.
+    /// Deletes expired records whose keys follow that of a new sequence. So records are deleted as fast as new ones
+    /// appear.
     ///
-    /// The horizon stays a day behind the cluster's time, and behind the date of this command. So one wrong clock
-    /// cannot move it past the commands of others.
+    /// Deleting a record raises the horizon to the record's highest date. If the horizon reached the present, it would
+    /// refuse the new commands of all clients. So it only rises to a date that is a day old by two clocks: the
+    /// cluster's time, and the number of this command. One wrong clock is then harmless.
     fn delete_idle_neighbours(
         &mut self,
         position: &SequencePosition,
@@ -131,7 +144,9 @@ impl EntryExecutor<'_> {
             if minute.saturating_sub(record.minute) < KEPT_MINUTES {
                 continue;
             }
+            // Any other number is no date, or is too recent by the cluster's time. Its record is simply deleted.
             if past_dates.contains(&record.highest) {
+                // The date is not a day old by this client's clock, so keep the record for now.
                 if record.highest > position.number.saturating_sub(DAY_US) {
                     continue;
                 }

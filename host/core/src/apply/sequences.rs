@@ -1,9 +1,12 @@
-//! Sequences: the numbered commands of a client without a session. Their responses are neighbours in the state, and
-//! are deleted when the client has them. Commands can ask to be executed in the order of their numbers.
+//! Sequences: the numbered commands of a client without a session. Their responses have adjacent keys in the state, and
+//! are deleted when the client has them. An *ordered* command names its predecessor in `after`, and runs only after it.
 //!
 //! A numbered command takes three steps. `check_position` refuses it if it is too early, or if its client has already
 //! acknowledged it. If it has no stored response, `check_not_late` refuses it if it is too late. Once it has a
 //! response, `advance_sequence` updates the sequence's [`SequenceProgress`].
+//!
+//! Like the responses to idempotency keys, these records are stored under a *period* of time, and expire with it (see
+//! [`crate::idempotency`]).
 
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
@@ -16,23 +19,24 @@ use crate::result::{OperationResult, Refusal};
 use crate::state::{Fault, key_after};
 use crate::{keys, levels};
 
-/// Number of responses that a command deletes because the client has them. Further ones expire with their period.
+/// Maximum number of acknowledged responses that one command deletes. Further ones expire with their period.
 const DELETED_MAX: usize = 4096;
 /// The number under which the progress of a sequence is stored. Its commands count from 1.
-const PROGRESS: u64 = 0;
+const PROGRESS_NUMBER: u64 = 0;
 
-/// A command whose turn it is, and its sequence.
+/// A command that has passed `check_position`, and the state of its sequence.
 pub(super) struct SequenceStep {
     position: SequencePosition,
     progress: SequenceProgress,
     /// The period in which `progress` is stored. `None` for a new sequence.
     period: Option<KeyPeriod>,
-    /// `None` below [`levels::SEQUENCE_MEMORY`].
+    /// Knows which responses may have expired. `None` below [`levels::SEQUENCE_MEMORY`].
     memory: Option<SequenceMemory>,
 }
 
 impl SequenceStep {
-    /// Returns true if the command cannot have a stored response.
+    /// Returns true if the command cannot have a stored response, because its number is higher than all before. That
+    /// proves nothing for a command that is identified by an idempotency key instead of its number.
     pub(super) fn is_known_new(&self) -> bool {
         !self.position.has_key && self.position.number > self.progress.highest
     }
@@ -43,7 +47,8 @@ impl SequenceStep {
         if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
             return Err(EarlyExit::Result(OperationResult::Forgotten));
         }
-        // A later command has run only if the client has abandoned this one.
+        // An ordered command must not run after a later one. This happens only if the client has abandoned the command,
+        // and has sent the later one with a different predecessor.
         let last = self.progress.last_ordered;
         if self.position.after.is_some() && number <= last {
             return Err(out_of_order(last.saturating_add(1)).into());
@@ -52,12 +57,15 @@ impl SequenceStep {
     }
 }
 
-/// `expected` is above the number of a command that is too late, and below that of one that is too early.
+/// The client compares `expected` with the number of its command. If `expected` is higher, the command came too late.
+/// If it is lower, the command came too early.
 fn out_of_order(expected: u64) -> Refusal {
     Refusal::OutOfOrder { expected: RequestId(expected) }
 }
 
 impl EntryExecutor<'_> {
+    /// Reads the state of the command's sequence. Refuses the command if its client no longer waits for it, or if its
+    /// predecessor has not run yet.
     pub(super) fn check_position(
         &self,
         position: SequencePosition,
@@ -67,11 +75,11 @@ impl EntryExecutor<'_> {
         }
         let sequence = &position.sequence;
         let ledger = self.key_ledger(KeyLifetime::Minutes)?;
-        let key_in = |period| keys::in_sequence(period, sequence, PROGRESS);
+        let key_in = |period| keys::in_sequence(period, sequence, PROGRESS_NUMBER);
         let (period, progress) =
             self.find_record(KeyLifetime::Minutes, &ledger, sequence, key_in)?.unzip();
         let progress: SequenceProgress = progress.unwrap_or_default();
-        let lowest = progress.lowest_pending.max(PROGRESS + 1);
+        let lowest = progress.lowest_pending.max(PROGRESS_NUMBER + 1);
         if position.number < lowest {
             return Err(out_of_order(lowest).into());
         }
@@ -87,7 +95,7 @@ impl EntryExecutor<'_> {
 
     /// Records that a command has its response, and deletes the responses that its client no longer needs.
     pub(super) fn advance_sequence(&mut self, step: SequenceStep) -> Result<(), Fault> {
-        let SequenceStep { position, progress: old, period, memory } = step;
+        let SequenceStep { position, progress: old, period: old_period, memory } = step;
         if let Some(memory) = memory {
             self.remember_command(&position, memory)?;
         }
@@ -108,20 +116,23 @@ impl EntryExecutor<'_> {
         let mut ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let ledger_before = ledger;
         let current = KeyPeriod::current(KeyLifetime::Minutes, ledger.minute, self.level);
-        let key = keys::in_sequence(current, &sequence, PROGRESS);
+        let key = keys::in_sequence(current, &sequence, PROGRESS_NUMBER);
         let value = new.to_bytes();
-        match period {
+        match old_period {
+            // The ledger counts the stored bytes. A progress record has a fixed size, so only a new one adds to them.
             None => ledger.bytes += (key.len() + value.len()) as u64,
             Some(period) => {
                 let key_of = |number| keys::in_sequence(period, &sequence, number);
                 if new.lowest_pending > old.lowest_pending {
-                    let start = key_of(old.lowest_pending).max(key_after(&key_of(PROGRESS)));
+                    // Delete the responses that the client has newly acknowledged. At first, `old.lowest_pending` is 0,
+                    // which is the number of the progress record. So start after that record.
+                    let start = key_of(old.lowest_pending).max(key_after(&key_of(PROGRESS_NUMBER)));
                     let range = (start, key_of(new.lowest_pending));
                     self.delete_records(period.shelf, range, DELETED_MAX, &mut ledger)?;
                 }
                 // The progress moves to the current period, so that it does not expire.
                 if period != current {
-                    self.records.delete(key_of(PROGRESS));
+                    self.records.delete(key_of(PROGRESS_NUMBER));
                 }
             }
         }

@@ -1,8 +1,12 @@
 //! Tells a new module about the sessions (docs/internals/module-abi.md, "Existing sessions").
 //!
-//! Sessions outlive modules. So the data of a new module can lack sessions that exist, and can have
-//! sessions whose end another module got. The replay merges both ordered lists: the module names its
-//! next session in each response. Commands wait until the replay has ended.
+//! Sessions outlive modules. So the data of a new module can lack sessions that exist, and can have sessions that ended
+//! while a different module was active. The replay walks through two lists in order of the ids: the live sessions, and
+//! the sessions in the module's data. `core` cannot read the second list, so the module names its next session in each
+//! response. Commands wait until the replay has ended.
+//!
+//! For example, sessions 1 and 3 are live, and the module's data has 2 and 3. The module is told that 1 exists, that 2
+//! is gone, and that 3 exists. After a reinstall, the module has no old data, so each live session is reported as new.
 
 use quorate_protocol::SessionId;
 
@@ -15,29 +19,34 @@ use crate::records::{self, ActivationKind, Migration, Record as _, SessionProfil
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, Visit, key_after};
 
-/// Returns the replay for which the last step of a preparation asks, if any.
+/// Returns the replay that the new module asks for in the last step of preparing its data, if any. It asks with a
+/// response of the byte 1, followed by the first session in its data.
 pub(super) fn requested_by(call: &CompletedCall) -> Option<SessionReplay> {
     let Response::Success(response) = &call.response else { return None };
     let known = session_in(response.strip_prefix(&[1])?);
     Some(SessionReplay { kind: ActivationKind::Change, last: None, known })
 }
 
+/// Parses a session id. Returns `None` if the module names no session.
 fn session_in(response: &[u8]) -> Option<SessionId> {
     response.try_into().ok().filter(|id| *id != [0; 16]).map(SessionId)
 }
 
 impl EntryExecutor<'_> {
-    /// Calls the module for the next session. Clears the cursor if there is none.
+    /// Calls the module for the next session, and stores the progress in the migration's cursor. Clears the cursor if
+    /// no session is left.
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
-        // The replay must end, even if the module names more and more sessions.
+        // `known` is the next session in the module's data. A faulty module could name sessions forever. So ignore it
+        // if the migration has used up its steps, or if the id is not greater than the last one.
         let known = replay.known.filter(|known| {
             migration.number < MIGRATION_STEPS_MAX && Some(known.0) > replay.last.map(|last| last.0)
         });
-        let existing = self.session_after(replay.last)?;
-        let existing = existing.filter(|(id, _)| known.is_none_or(|known| id.0 <= known.0));
+        // The next session of the cluster, unless the module's own next session comes first.
+        let live = self.session_after(replay.last)?;
+        let live = live.filter(|(id, _)| known.is_none_or(|known| id.0 <= known.0));
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
-        let (session, tag) = match (&existing, known) {
+        let (session, tag) = match (&live, known) {
             (Some((session, _)), _) if is_reinstalled => (*session, tag::SESSION_CREATED),
             (Some((session, _)), _) => (*session, tag::SESSION_EXISTS),
             (None, Some(session)) => (session, tag::SESSION_GONE),
@@ -47,7 +56,7 @@ impl EntryExecutor<'_> {
             }
         };
         let call = self.call_event(Some(session), tag, |input| {
-            if let Some((_, profile)) = &existing {
+            if let Some((_, profile)) = &live {
                 write_capabilities(input, &profile.capabilities);
             }
         })?;
@@ -56,6 +65,7 @@ impl EntryExecutor<'_> {
         match call.response {
             Response::Success(_) if is_reinstalled => {}
             Response::Success(response) => next.known = session_in(&response),
+            // The call has failed. That ends the session, unless an operator had the call skipped.
             _ if self.operation.skip.is_some() => {}
             _ if is_reinstalled => self.reject_session(session)?,
             _ => self.end_session(session, EndReason::ClosedByModule)?,

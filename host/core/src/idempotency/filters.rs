@@ -1,7 +1,8 @@
-//! Bloom filters over the idempotency keys of past periods. Without them, a new key is searched in 65 periods.
+//! Bloom filters over the idempotency keys of past periods. Responses are stored by the *period*, mostly a minute, in
+//! which their command ran. Without filters, a new key would be looked up in 65 periods.
 //!
 //! They change no result, and are not replicated. A filter is built by reading a period that gets no more records, and
-//! counts only when it is complete. So it needs no care at a restart: the searches build it again, one piece each.
+//! is used only when it is complete. So a restart needs no recovery: each lookup builds a piece of a missing filter.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,9 +13,10 @@ use super::{KeyLedger, KeyPeriod};
 use crate::keys;
 use crate::state::{Fault, Order, StateView, Visit, key_after};
 
-/// Records that a search reads for each period without a filter. This takes about twice as long as the search there.
+/// Number of records that a lookup adds to a filter, for each period that has none yet. This takes about twice as long
+/// as the lookup in such a period.
 const READ_PER_PERIOD: usize = 32;
-/// With 16 bits for each key, about one in 200 searches reads a period in vain.
+/// With 16 bits for each key, about one in 200 lookups is a false positive.
 const KEYS_PER_WORD: usize = 4;
 
 /// The filters of one replicated state, in memory.
@@ -34,13 +36,15 @@ struct PartialFilter {
     hashes: Vec<u64>,
 }
 
-/// All bits of a key are in one word, so that a search reads one cache line.
+/// All bits of a key are in one word, so that a lookup reads one cache line.
 #[derive(Debug)]
 struct BloomFilter(Vec<u64>);
 
 impl KeyFilters {
-    /// Returns the past periods that may have `key`, and reads a piece of the next filter. `state` is the state before
-    /// the entry, and `minute` is the present time of the key clock.
+    /// Returns the past periods that may have `key`, and builds a piece of the newest missing filter.
+    ///
+    /// `state` is the state before the log entry that is being applied. `minute` is the current time of the key clock
+    /// (see [`crate::idempotency`]).
     pub(crate) fn periods_of(
         &self,
         state: &dyn StateView,
@@ -61,11 +65,12 @@ impl KeyFilters {
             }
             periods.push(period);
         }
-        // If this entry has advanced the key clock, it may have written to the period before.
+        // Build only if this entry has not advanced the key clock. Otherwise it may have stored a response, and then
+        // have ended that response's period. `state` lacks the response, so the filter would miss its key.
         if let Some(&newest) = unfiltered.first()
             && KeyLedger::read(state, lifetime)?.minute == minute
         {
-            filters.read(state, newest, READ_PER_PERIOD * unfiltered.len())?;
+            filters.continue_building(state, newest, READ_PER_PERIOD * unfiltered.len())?;
         }
         Ok(periods)
     }
@@ -85,8 +90,8 @@ impl KeyFilters {
 }
 
 impl Filters {
-    /// Adds at most `count` records to the filter of `period`.
-    fn read(
+    /// Reads at most `count` further records of `period`. Completes its filter if that was the last of them.
+    fn continue_building(
         &mut self,
         state: &dyn StateView,
         period: KeyPeriod,
@@ -117,7 +122,7 @@ impl Filters {
     }
 }
 
-/// The keys are hashes already.
+/// The keys are hashes already, so it is enough to combine their two halves.
 fn hash_of(key: &[u8; 16]) -> u64 {
     let key = u128::from_be_bytes(*key);
     (key >> 64) as u64 ^ key as u64
@@ -138,13 +143,13 @@ impl BloomFilter {
         self.0[self.word_of(hash)] & bits == bits
     }
 
-    /// The highest bits of the hash select the word.
+    /// Scales the hash to an index: `hash / 2^64 * len`. So the highest bits of the hash select the word.
     fn word_of(&self, hash: u64) -> usize {
         ((u128::from(hash) * self.0.len() as u128) >> 64) as usize
     }
 }
 
-/// The lowest 36 bits of the hash select six bits in a word.
+/// Returns a mask with up to six bits set. Each group of six bits at the low end of the hash is the number of one bit.
 fn bits_of(hash: u64) -> u64 {
     let mut bits: u64 = 0;
     for part in 0..6 {

@@ -1,4 +1,8 @@
 //! Records of a migration, and of events that are deferred until it has ended.
+//!
+//! A migration converts the module's data from one state version to another, in steps. Then the new module *prepares*
+//! the data: it fills its indexes. The old value of each changed key is kept as an *undo value*, so that a failure can
+//! be undone. `apply/migration.rs` has the logic.
 
 use quorate_protocol::SessionId;
 
@@ -61,7 +65,7 @@ pub struct Migration {
     pub direction: MigrationDirection,
     /// Module that the migration leads to. `index` is that of the entry that began the migration.
     pub next: ActiveModule,
-    /// State version at the beginning. After a migration that has changed nothing, that of the new module.
+    /// State version at the beginning. After a migration that has changed nothing, the state version of the new module.
     pub from: u32,
     /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
     /// [`SessionReplay`] or nothing.
@@ -79,6 +83,7 @@ impl Migration {
         matches!(self.phase, MigrationPhase::Forward | MigrationPhase::Undoing)
     }
 
+    /// Moves to `phase`, with an empty cursor.
     pub(crate) fn enter(self, phase: MigrationPhase) -> Self {
         Self { phase, cursor: Vec::new(), ..self }
     }
@@ -88,7 +93,7 @@ impl Migration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionReplay {
     pub kind: ActivationKind,
-    /// Last session that the module has got.
+    /// Last session that the module was told about.
     pub last: Option<SessionId>,
     /// Next session that the module has in its data.
     pub known: Option<SessionId>,

@@ -1,4 +1,7 @@
 //! Checks that the records of a state fit together. All tests do this after every entry.
+//!
+//! Hexadecimal numbers such as `0x12` are the first byte of a key, which says the kind of the record. The header of
+//! `src/keys.rs` lists them. In the keys of a session's records, the next 16 bytes are its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +22,13 @@ use super::memory::InMemoryState;
 /// Bytes of an outbox entry that count in addition to its payload.
 const OUTBOX_RECORD_BYTES: u64 = 64;
 
+/// Returns the records whose key begins with `prefix`. The returned keys lack the prefix.
 fn under(state: &InMemoryState, prefix: u8) -> impl Iterator<Item = (&[u8], &Value)> {
     let range = state.0.range(vec![prefix]..vec![prefix + 1]);
     range.map(|(key, value)| (&key[1..], value))
 }
 
+/// Like `under`, but decodes the values.
 fn records<R: Record>(state: &InMemoryState, prefix: u8) -> BTreeMap<&[u8], R> {
     under(state, prefix).map(|(key, value)| (key, R::from_bytes(value).unwrap())).collect()
 }
@@ -66,7 +71,8 @@ pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, Cac
     responses
 }
 
-/// The counters of sessions are correct, and ended sessions have no records.
+/// Ended sessions have no records. The counters of each session match its stored responses and its outbox (the module's
+/// requests to the client). The index by creation key has exactly the sessions with such a key.
 #[track_caller]
 fn sessions(state: &InMemoryState) {
     let profiles: BTreeMap<_, SessionProfile> = records(state, 0x10);
@@ -80,7 +86,7 @@ fn sessions(state: &InMemoryState) {
         assert!(progress.contains_key(session), "orphans of {session:02x?}");
     }
     for (session, progress) in &progress {
-        // A record stays until its last response is evicted.
+        // Several responses can share a record, which stays until all are evicted. So skip those that are evicted.
         let cached = responses
             .iter()
             .filter(|(of, request, _)| of.0 == **session && *request >= progress.lowest_pending);
@@ -98,15 +104,15 @@ fn sessions(state: &InMemoryState) {
         let ids = queued.iter().map(|(key, _)| keys::request_of(key).unwrap().0);
         assert!(ids.eq(first..=progress.last_request.0), "gaps in an outbox");
     }
-    let mut made_by = BTreeMap::new();
+    let mut by_creation_key = BTreeMap::new();
     for (session, profile) in &profiles {
         if profile.creation_key.0 != [0; 16] {
-            made_by.insert(profile.creation_key.0, *session);
+            by_creation_key.insert(profile.creation_key.0, *session);
         }
     }
     let found: BTreeMap<[u8; 16], _> =
         under(state, 0x15).map(|(key, value)| (key.try_into().unwrap(), &value[..])).collect();
-    assert_eq!(found, made_by);
+    assert_eq!(found, by_creation_key);
     for (key, session) in found {
         let session = SessionId(session.try_into().unwrap());
         assert!(state.0.contains_key(&keys::profile(session)));
@@ -121,6 +127,9 @@ fn key_ledgers(state: &InMemoryState) {
         let counted = under(state, 0x17).filter(|(key, value)| {
             let is_counted =
                 || CachedResponse::from_bytes(value).unwrap().index >= ledger.counted_from;
+            // `key[0]` is the `KeyShelf`, of which each lifetime has two. The shelf with periods of a minute has the
+            // number of the lifetime plus 2, and all its records count. The shelf with long periods has the number of
+            // the lifetime, and its records count only from the log index `counted_from` on.
             key[0] == lifetime[0] + 2 || (key[0] == lifetime[0] && is_counted())
         });
         let bytes: usize = counted.map(|(key, value)| 1 + key.len() + value.len()).sum();
@@ -169,6 +178,7 @@ fn migrations(state: &InMemoryState) {
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
 }
 
+/// The index of timers by name and the index by due time have the same timers.
 #[track_caller]
 fn timers(state: &InMemoryState) {
     // At every level, the record begins with the due time.
@@ -185,6 +195,7 @@ fn timers(state: &InMemoryState) {
     assert_eq!(by_key, by_due);
 }
 
+/// The record of each module has the number and size of its chunks, and every chunk has a module.
 #[track_caller]
 fn modules(state: &InMemoryState) {
     let chunks: Vec<_> = under(state, 0x31).collect();

@@ -9,7 +9,7 @@ use crate::compiled_module::{EXPORTS, INITIALIZE};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
 use crate::imports::{NAMESPACE, SIGNATURES};
 
-/// Functions, including imported ones.
+/// Maximum number of functions, including imported ones.
 const FUNCTIONS_MAX: usize = 20_000;
 const TYPES_MAX: usize = 10_000;
 /// Parameters, and results, of one type.
@@ -20,9 +20,10 @@ const BODY_BYTES_MAX: usize = 512 << 10;
 const LOCALS_MAX: u32 = 8_192;
 /// Targets of one `br_table`.
 const BRANCH_TARGETS_MAX: u32 = 8_192;
-/// Locals times blocks of one function. At this limit, compiling it takes seconds and 150 MB.
+/// *Joins* of one function, estimated as its locals times its blocks. At a join, the compiler merges the values that
+/// a local has in several branches. A function at this limit takes seconds and 150 MB to compile.
 const JOINS_MAX: usize = 64 << 10;
-/// Locals times blocks of all functions.
+/// Joins of all functions together.
 const JOINS_TOTAL_MAX: usize = 2 << 20;
 const GLOBALS_MAX: usize = 10_000;
 const EXPORTS_MAX: usize = 10_000;
@@ -31,7 +32,8 @@ const ELEMENT_SEGMENTS_MAX: usize = 10_000;
 const SHADOW_STACK_BYTES_MAX: u32 = 256 << 10;
 
 const ABI_EXPORT: &str = "quorate_abi_v1";
-const RESERVED_EXPORTS: &str = "quorate_";
+/// Prefix of the export names that belong to the ABI.
+const RESERVED_PREFIX: &str = "quorate_";
 
 pub(super) fn check(
     module: &ParsedModule<'_>,
@@ -108,6 +110,7 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
 
 fn check_imports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     for (namespace, name, ty) in &module.imports {
+        // `problem` continues the sentence, so it brings its own space or punctuation.
         let bad = |problem: &str| {
             let detail = format!("the module imports {namespace}.{name}{problem}");
             Err(reject("module-import", detail))
@@ -136,6 +139,14 @@ fn check_imports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
 }
 
 fn check_exports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
+    check_abi_version(module)?;
+    check_exported_functions(module)?;
+    check_conversions_are_paired(module)?;
+    check_reserved_names(module)
+}
+
+/// A module declares its version of the ABI by the name of an export.
+fn check_abi_version(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     if module.export(ABI_EXPORT).is_none() {
         let other = module.exports.iter().find(|(name, ..)| name.starts_with("quorate_abi_"));
         let detail = match other {
@@ -144,19 +155,28 @@ fn check_exports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         };
         return Err(reject("module-abi", detail));
     }
-    check_function(module, ABI_EXPORT, 0, &[])?;
+    check_function(module, ABI_EXPORT, 0, &[])
+}
+
+/// Checks that the required functions exist, and that all functions of the ABI have the right type.
+fn check_exported_functions(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     check_function(module, "quorate_alloc", 1, &[ValType::I32])?;
     if module.export("quorate_apply").is_none() {
         return Err(missing("quorate_apply"));
     }
     for (_, name) in EXPORTS {
         if module.export(name).is_some() {
+            // The parameters are the pointer and the length of the input.
             check_function(module, name, 2, &[ValType::I64])?;
         }
     }
     if module.export(INITIALIZE).is_some() {
         check_function(module, INITIALIZE, 0, &[])?;
     }
+    Ok(())
+}
+
+fn check_conversions_are_paired(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     let from_json = module.export("quorate_payload_from_json").is_some();
     let to_json = module.export("quorate_payload_to_json").is_some();
     if from_json != to_json {
@@ -165,12 +185,16 @@ fn check_exports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
             "the module exports only one of quorate_payload_from_json and quorate_payload_to_json",
         ));
     }
-    // Otherwise a misspelt hook would never run, without any message.
+    Ok(())
+}
+
+/// Refuses unknown exports with the ABI's prefix. Otherwise a misspelt export would silently never be called.
+fn check_reserved_names(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     for (name, ..) in &module.exports {
         let is_known = *name == "quorate_alloc"
             || name.starts_with("quorate_abi_v")
             || EXPORTS.iter().any(|(_, known)| known == name);
-        if name.starts_with(RESERVED_EXPORTS) && !is_known {
+        if name.starts_with(RESERVED_PREFIX) && !is_known {
             return Err(reject(
                 "module-export",
                 format!("the module exports {name}, which is not part of the ABI"),
@@ -180,7 +204,7 @@ fn check_exports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     Ok(())
 }
 
-/// Checks that the module exports a function with `i32` parameters and these results.
+/// Checks that the module exports a function with this number of `i32` parameters, and these results.
 fn check_function(
     module: &ParsedModule<'_>,
     name: &str,
@@ -247,9 +271,11 @@ fn check_table(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     if table.is_some_and(|table| table.element_type != RefType::FUNCREF) {
         return bad("the module's table has other elements than functions".into());
     }
-    // Each instance runs generated code for these elements.
+    // Passive elements need not fit into the table, so they have a limit of their own. They take time whenever the
+    // module is instantiated.
     let is_passive = |segment: &&Segment| matches!(segment.offset, SegmentOffset::Passive);
-    let passive: u64 = module.elements.iter().filter(is_passive).map(|one| one.length).sum();
+    let passive: u64 =
+        module.elements.iter().filter(is_passive).map(|segment| segment.length).sum();
     if passive > u64::from(TABLE_ELEMENTS_MAX) {
         let detail =
             format!("the module has {passive} passive elements, {TABLE_ELEMENTS_MAX} are allowed");
@@ -282,8 +308,9 @@ fn check_segments(
 /// Returns the size of the shadow stack, the stack in the module's memory. Returns `None` if it is
 /// unknown.
 ///
-/// By default, the linker puts the stack at address 0 and the data behind it. The stack grows
-/// towards 0, so its size is the initial stack pointer, and an overflow traps.
+/// By default, the linker puts the stack at address 0 and the data after it. The stack grows
+/// towards 0, so its size is the initial stack pointer, and an overflow traps. The stack pointer is
+/// taken to be the first mutable `i32` global.
 pub(super) fn shadow_stack_bytes(module: &ParsedModule<'_>) -> Option<u32> {
     let (_, stack_pointer) =
         module.globals.iter().find(|(ty, _)| ty.mutable && ty.content_type == ValType::I32)?;
@@ -292,8 +319,8 @@ pub(super) fn shadow_stack_bytes(module: &ParsedModule<'_>) -> Option<u32> {
         SegmentOffset::Constant(offset) => Some(offset),
         SegmentOffset::Passive | SegmentOffset::Computed => None,
     });
-    let is_before_data = offsets.min()? >= stack_pointer;
-    is_before_data.then_some(stack_pointer)
+    let data_start = offsets.min()?;
+    if stack_pointer <= data_start { Some(stack_pointer) } else { None }
 }
 
 fn check_shadow_stack(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {

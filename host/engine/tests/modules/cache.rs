@@ -17,7 +17,9 @@ struct MemoryCache(Arc<Mutex<Contents>>);
 #[derive(Debug, Default)]
 struct Contents {
     code: BTreeMap<CodeKey, Vec<u8>>,
+    /// Number of writes, which is the number of compilations.
     puts: usize,
+    /// Makes every call fail.
     is_broken: bool,
 }
 
@@ -50,6 +52,8 @@ impl CodeCache for MemoryCache {
     }
 }
 
+/// Returns the text of a module whose response is this one byte. Its outcome is the two bytes at address 64: a 0 for
+/// success, and the response.
 fn wat(response: u8) -> String {
     apply(&format!("(i32.store8 (i32.const 65) (i32.const {response})) {}", pair(64, 2)))
 }
@@ -82,6 +86,8 @@ fn damaged_code_is_compiled_again() {
     restart(&cache, &wat(1));
     let whole = cache.0.lock().unwrap().code.values().next().unwrap().clone();
     let last = whole.len() - 1;
+    // The code has a *seal* in front: a magic (at 0), the engine's key (8), the module's key (40) and a checksum (72).
+    // The code itself begins at 104.
     for index in [0, 8, 40, 72, 104, last / 2, last] {
         for value in cache.0.lock().unwrap().code.values_mut() {
             value[index] ^= 1;
@@ -90,6 +96,7 @@ fn damaged_code_is_compiled_again() {
         assert_eq!(restart(&cache, &wat(1)), 1);
         assert_eq!(puts(&cache), before + 1, "damage at {index}");
     }
+    // Cut inside the seal, right after it, and inside the code.
     for length in [0, 7, 103, 104, last] {
         for value in cache.0.lock().unwrap().code.values_mut() {
             value.truncate(length);
@@ -106,6 +113,7 @@ fn code_of_another_module_is_not_used() {
     restart(&cache, &wat(1));
     restart(&cache, &wat(2));
     {
+        // Swap the code of the two modules.
         let mut contents = cache.0.lock().unwrap();
         let values: Vec<_> = contents.code.values().cloned().rev().collect();
         for (code, other) in contents.code.values_mut().zip(values) {
@@ -139,10 +147,10 @@ fn file_cache_survives_a_restart_and_removes_temporary_files() {
     };
     let names = start();
     assert_eq!(names.len(), 1, "{names:?}");
-    let file = || fs::metadata(&names[0]).unwrap().ino();
-    let written = file();
+    let inode = || fs::metadata(&names[0]).unwrap().ino();
+    let written = inode();
     assert_eq!(start(), names);
-    assert_eq!(file(), written, "the file was written again");
+    assert_eq!(inode(), written, "the file was written again");
 }
 
 #[test]
@@ -171,13 +179,15 @@ fn damaged_file_is_replaced() {
         assert!(fs::read(&path).unwrap() == whole, "{name}: not compiled again");
     };
     for flip in 0..600 {
-        // Many bits of the seal, and some of the code.
+        // First about every fifth bit of the first 125 bytes, which include the seal. Then bits all over the file,
+        // spread by a large prime.
         let bit = if flip < 200 { flip * 5 + flip % 5 } else { flip * 99_991 % bits };
         let mut damaged = whole.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         check_damaged(&damaged, &format!("bit {bit}"));
     }
     for cut in 0..500 {
+        // First every length up to just behind the seal. Then longer ones, spread by a large prime.
         let length =
             if cut < 110 { cut } else { whole.len() - 1 - cut * 7_919 % (whole.len() - 110) };
         check_damaged(&whole[..length], &format!("cut to {length}"));
@@ -200,7 +210,9 @@ fn least_recently_used_module_is_dropped() {
 /// Cache whose first read blocks until the test continues.
 #[derive(Debug)]
 struct BlockingCache {
+    /// Tells the test that the first read has begun.
     begin: Mutex<Option<mpsc::Sender<()>>>,
+    /// The first read waits for a message here.
     end: Mutex<mpsc::Receiver<()>>,
 }
 
@@ -227,12 +239,12 @@ fn load_does_not_wait_for_load_ahead() {
     let engine = Engine::new(Config::default()).unwrap().with_cache(cache);
     let ahead = assemble(&wat(1));
     std::thread::scope(|scope| {
-        // If the test fails, this is dropped, and the cache stops waiting.
+        // Move the sender into this closure. If an assertion fails, it is dropped, and the cache stops waiting.
         let end = end;
         let slow =
             scope.spawn(|| engine.load_ahead(hash(&ahead), &ahead, &ModuleLimits::default()));
         has_begun.recv().unwrap();
-        // Load another module, the same one with other limits, and the one that is being loaded.
+        // Load another module, the same one with different limits, and the one that is being loaded.
         let other = load(&engine, &wat(2));
         let limits = ModuleLimits { module_bytes_max: 1 << 20, ..ModuleLimits::default() };
         let code = assemble(&wat(2));
@@ -250,7 +262,7 @@ fn compiler_stops_when_another_one_has_compiled_its_module() {
     let folder = tempfile::tempdir().unwrap();
     let (code, limits) = (assemble(&wat(1)), ModuleLimits::default());
     fs::write(folder.path().join("compiled"), quorate_engine::compile(&code).unwrap()).unwrap();
-    // The first compiler is slow, and fails unless it is killed.
+    // Only the first process can create the directory `first`. It then hangs, and the second one returns the code.
     let script = "cd $0; if mkdir first; then exec sleep 8; else cat compiled; fi";
     let compiler =
         CompilerProcess::new("/bin/sh", &["-c", script, folder.path().to_str().unwrap()]);
@@ -268,7 +280,7 @@ fn compiler_stops_when_another_one_has_compiled_its_module() {
 #[test]
 fn code_of_a_patching_compiler_is_loaded_only_with_such_a_compiler() {
     let (cache, file) = (MemoryCache::default(), tempfile::NamedTempFile::new().unwrap());
-    // This compiler returns the code of another module.
+    // A patching compiler edits compiled code (`code_reuse.rs`). This one returns the code of a different module.
     fs::write(&file, quorate_engine::compile(&assemble(&wat(2))).unwrap()).unwrap();
     let arguments = ["-c", "cat > /dev/null; cat $0", file.path().to_str().unwrap()];
     for _ in 0..2 {

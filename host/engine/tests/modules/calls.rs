@@ -1,4 +1,14 @@
 //! Calls of a module: outcomes, traps, fuel, memory and diagnostics.
+//!
+//! The modules are WebAssembly text. `apply(body)` is a module whose `quorate_apply` has this body. That function
+//! returns `pair(address, length)`: the location of its *outcome*, which is a byte 0 and the response, or a byte 1, an
+//! error code and a payload. The memory begins with one page of 65,536 bytes, and the input is at address 1024.
+//!
+//! The *probe* is a module that calls any host function. `probe::input` takes the function, its parameters, the number
+//! of bytes to return, and the data to put at the address `DATA`.
+//!
+//! `run` calls a module in a new instance, and `trap` does the same for a call that must trap. `writes()` is a context
+//! in which a module may write.
 
 use std::sync::Arc;
 
@@ -16,7 +26,7 @@ use crate::common::{
 
 #[test]
 fn module_gets_the_input_and_returns_a_response() {
-    // The outcome is the input with a byte 0 before it.
+    // The outcome begins at address 1023: it is the input with a byte 0 before it.
     let wat = apply(
         "(i64.or (i64.shl (i64.const 1023) (i64.const 32))
                  (i64.extend_i32_u (i32.add (local.get $length) (i32.const 1))))",
@@ -41,6 +51,7 @@ fn application_error_has_code_and_payload() {
 
 #[test]
 fn invalid_outcomes_trap() {
+    // Outcomes that are empty, or not inside the memory.
     for (pointer, length) in [
         (0, 0),
         (65_536, 1),
@@ -52,6 +63,7 @@ fn invalid_outcomes_trap() {
     ] {
         assert_eq!(trap(&apply(&pair(pointer, length))), Trap::BadOutcome, "{pointer} {length}");
     }
+    // A tag that only migrations may use, an unknown tag, and an error whose code lacks a byte.
     for (bytes, length) in [("\\02", 1), ("\\ff", 1), ("\\01\\00\\00\\00", 4)] {
         let body =
             format!("(data (i32.const 64) \"{bytes}\") {}", apply_function(&pair(64, length)));
@@ -65,6 +77,7 @@ fn response_over_its_limit_traps() {
         let memory = "(memory (export \"memory\") 32 32)";
         module_with("", memory, &apply_function(&pair(0, bytes)))
     };
+    // The limit is 1 MiB. The first byte of the outcome does not count.
     assert_eq!(response(&run(&wat(1 + (1 << 20)))).len(), 1 << 20);
     assert_eq!(trap(&wat(2 + (1 << 20))), Trap::ResponseLimit);
 }
@@ -81,6 +94,7 @@ fn all_wasm_traps_have_the_same_code() {
     ] {
         assert_eq!(trap(&apply(body)), Trap::Wasm, "{body}");
     }
+    // Indirect calls of an empty element, of a function with a different type, and beyond the table.
     for element in ["(i32.const 0)", "(i32.const 1)", "(i32.const 2)"] {
         let body = format!(
             "(table 2 funcref) (elem (i32.const 1) $apply) {}",
@@ -105,6 +119,7 @@ fn infinite_loop_runs_out_of_fuel() {
 #[test]
 fn host_function_without_enough_fuel_changes_nothing() {
     let mut probe = Probe::new(writes());
+    // The fuel of 500 is enough to reach the host function, but a put costs more than 1,000.
     let input = probe::input(PUT, &[DATA, 1, DATA, 1], 0, b"k");
     let ran = probe.instance.call(Export::Apply, &input, 500, &mut probe.context).unwrap();
     assert_eq!((ran.outcome, ran.fuel), (Err(Trap::OutOfFuel), 500));
@@ -139,6 +154,7 @@ fn recursion_can_run_out_of_fuel() {
     assert_eq!(ran.outcome, Err(Trap::OutOfFuel));
 }
 
+/// The shadow stack is the stack that compiled languages keep in the memory. Here it grows from 4096 down past 0.
 #[test]
 fn overflow_of_the_shadow_stack_traps() {
     let body = format!(
@@ -152,6 +168,7 @@ fn overflow_of_the_shadow_stack_traps() {
 
 #[test]
 fn memory_growth_fails_at_the_limit() {
+    // Grows page by page until that fails, and responds with the number of added pages.
     let body = "(local $pages i32)
         (loop $again
             (if (i32.ne (memory.grow (i32.const 1)) (i32.const -1)) (then
@@ -161,6 +178,7 @@ fn memory_growth_fails_at_the_limit() {
         (i32.store8 (i32.const 64) (i32.const 0))
         (i32.store (i32.const 65) (local.get $pages))";
     let ran = run(&apply(&format!("{body} {}", pair(64, 5))));
+    // The memory has grown from 1 page to its maximum of 1024.
     assert_eq!(response(&ran), 1_023_u32.to_le_bytes());
     assert!(ran.discard_instance, "an instance that grew is not used again");
 }
@@ -174,6 +192,7 @@ fn lower_memory_limit_applies_to_loaded_modules() {
     );
     let hash = load(&ENGINE, &apply(&body));
     let limits = ModuleLimits { memory_bytes_max: 64 << 10, ..ModuleLimits::default() };
+    // The response is the result of `memory.grow`: -1 for a failure, or else the previous number of pages.
     for (limits, result) in [(limits, -1_i32), (ModuleLimits::default(), 1)] {
         let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
         let ran = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
@@ -200,6 +219,7 @@ fn table_growth_fails_at_the_limit() {
 
 #[test]
 fn fuel_for_growth_depends_on_the_requested_size() {
+    // As an unsigned number, -1 is the largest size.
     let memory = "(drop (memory.grow (i32.const -1))) (i64.const 0)";
     assert_eq!(trap(&apply(memory)), Trap::OutOfFuel);
     let table = "(drop (table.grow (ref.null func) (i32.const -1))) (i64.const 0)";
@@ -210,6 +230,7 @@ fn fuel_for_growth_depends_on_the_requested_size() {
 #[test]
 fn invalid_allocations_trap() {
     let wat = apply(&pair(0, 1));
+    // `quorate_alloc` normally returns 1024. Make it return null, or an address at which the input does not fit.
     for (alloc, input) in [("0", &b""[..]), ("65536", b"x"), ("65535", b"xy"), ("-1", b"x")] {
         let wat = wat.replace("(i32.const 1024)", &format!("(i32.const {alloc})"));
         let ran = instance(&wat).call(Export::Apply, input, FUEL, &mut writes()).unwrap();
@@ -235,6 +256,7 @@ fn exports_are_called_by_name() {
         (Export::PayloadFromJson, "payload_from_json"),
         (Export::PayloadToJson, "payload_to_json"),
     ];
+    // Each export responds with its own number.
     let mut body = apply_function(&pair(0, 1));
     for (number, (_, name)) in (1_u32..).zip(exports) {
         let address = 64 + 2 * number;
@@ -273,7 +295,7 @@ fn with_diagnostics() -> (Engine, Arc<RecordedDiagnostics>) {
 #[test]
 fn failed_hook_is_reported_and_a_refused_command_is_not() {
     let (engine, recorded) = with_diagnostics();
-    // Stores the outcome of an application error with the code 7 and the text "no\n".
+    // Stores an outcome at address 8, in little-endian order: the tag 1, the error code 7, and the text "no\n".
     let refusing = apply(
         "(i64.store (i32.const 8) (i64.const 0x0a6f6e0000000701))
          (i64.or (i64.shl (i64.const 8) (i64.const 32)) (i64.const 8))",
@@ -281,6 +303,7 @@ fn failed_hook_is_reported_and_a_refused_command_is_not() {
     let mut instance =
         engine.instantiate(load(&engine, &refusing), &ModuleLimits::default()).unwrap();
     for tag in [tag::COMMAND, tag::SESSION_CREATED, tag::TIMER, tag::SESSION_EXPIRED] {
+        // The body of a timer: its due time, the length of its key, and the key. It does no harm to the other tags.
         let timer = [&[0; 8][..], &12_u32.to_le_bytes(), b"expiries\0ann"].concat();
         let input = CallHeader::default().input(tag, |input| input.extend(timer));
         instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
@@ -295,6 +318,7 @@ fn panic_is_reported_and_traps() {
     let (engine, recorded) = with_diagnostics();
     let hash = load(&engine, probe::WAT);
     let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
+    // The message has 4 bytes, the name of the file has 6, and the line is 7.
     let input = probe::input(ABORT, &[DATA, 4, DATA + 4, 6, 7], 0, b"oh\nnlib.rs");
     let ran = instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
     assert_eq!(ran.outcome, Err(Trap::Panicked));
@@ -327,6 +351,7 @@ fn log_lines_are_escaped_and_limited() {
     let (engine, recorded) = with_diagnostics();
     let hash = load(&engine, probe::WAT);
     let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
+    // The level 2 is `Warn`.
     let input = probe::input(LOG, &[2, DATA, 5], 0, b"\x1b[31m");
     for _ in 0..LOG_LINES_MAX + 3 {
         instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
@@ -354,6 +379,7 @@ fn number_of_instances_is_limited() {
 
 #[test]
 fn new_instance_does_not_see_the_memory_of_an_old_one() {
+    // Copies some of its state into the response, and then changes that state.
     let wat = module(&format!(
         "(global $g (mut i32) (i32.const 7)) (data (i32.const 65) \"\\07\") {}",
         apply_function(&format!(
@@ -371,6 +397,7 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
         ))
     ));
     let first = run(&wat);
+    // A byte of the data segment, a byte of untouched memory, the global, and the number of pages.
     assert_eq!(response(&first), [7, 0, 7, 1]);
     for _ in 0..3 {
         assert_eq!(run(&wat), first);

@@ -1,10 +1,16 @@
-//! Initial memories and tables that wasmtime cannot map, so that it runs code to write them, and the
-//! export `_initialize`, with which a module does the same.
+//! Code that runs when an instance is created. wasmtime runs such code for initial memories and tables that it cannot
+//! map. A module can also have its own, in the export `_initialize`.
+//!
+//! The modules are WebAssembly text. A function writes its outcome to memory: the byte 0 for success, followed by the
+//! response. It then returns `pair(address, length)` of these bytes.
 
 use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap};
 
 use super::common::*;
+
+/// The deadline of queries and conversions, which these tests never reach.
+const TICKS: u64 = 1_000;
 
 #[test]
 fn initialisation_uses_neither_fuel_nor_query_time() {
@@ -20,6 +26,7 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
             "(data (i32.const 8) \"x\") (data (i32.const 39000000) \"y\")",
         ),
     ] {
+        // Responds with the bytes at the two addresses that only the last case initialises.
         let answers = format!(
             "(i32.store8 (i32.const 0) (i32.const 0))
              (i32.store8 (i32.const 1) (i32.load8_u (i32.const 8)))
@@ -39,7 +46,7 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
         let hash = load(&ENGINE, &wat);
         let limits = ModuleLimits::default();
         let mut context = CallContext::new(state_of(&[]), Access::Reads, limits.clone());
-        let answer = query(&ENGINE, hash, b"", &mut context, 1_000).unwrap();
+        let answer = query(&ENGINE, hash, b"", &mut context, TICKS).unwrap();
         assert_eq!(answer.outcome, Ok(ModuleReturn::Success(data.to_vec())), "{name}");
         let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
         let again = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
@@ -47,7 +54,8 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
     }
 }
 
-/// Returns a module that answers any call with the number of its initialisations.
+/// Returns a module that answers any call with the number of its initialisations. `initialize` is more code for its
+/// `_initialize`.
 fn initialises(initialize: &str) -> String {
     let answer = format!("(i32.store8 (i32.const 65) (global.get $times)) {}", pair(64, 2));
     let exports = ["query", "payload_from_json", "payload_to_json"].map(|name| {
@@ -71,16 +79,19 @@ fn each_instance_is_initialised_before_its_first_call() {
     let limits = ModuleLimits::default();
     let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
     let mut call = || instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
-    let (first, second) = (call(), call());
+    // Only the first call pays for the initialisation.
+    let first = call();
+    let second = call();
     assert_eq!([response(&first), response(&second)], [[1], [1]]);
     // The fuel is enough for the initialisation and for the call, but not for both together.
-    let fuel = second.fuel.max(first.fuel - second.fuel);
+    let initialisation_fuel = first.fuel - second.fuel;
+    let fuel = second.fuel.max(initialisation_fuel);
     let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
     assert_eq!(response(&instance.call(Export::Apply, b"", fuel, &mut writes()).unwrap()), [1]);
 
     let mut context = CallContext::new(state_of(&[]), Access::Reads, limits.clone());
-    assert_eq!(response(&query(&ENGINE, hash, b"", &mut context, 1_000).unwrap()), [1]);
-    let converted = ENGINE.payload_from_json(hash, &limits, PayloadKind::Command, "", 1_000);
+    assert_eq!(response(&query(&ENGINE, hash, b"", &mut context, TICKS).unwrap()), [1]);
+    let converted = ENGINE.payload_from_json(hash, &limits, PayloadKind::Command, "", TICKS);
     assert_eq!(response(&converted.unwrap()), [1]);
 }
 

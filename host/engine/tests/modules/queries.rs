@@ -1,4 +1,12 @@
 //! Queries, and conversions between payloads and JSON.
+//!
+//! The modules are WebAssembly text. A function returns `pair(address, length)`: the location of a byte 0 and the
+//! response. The last argument of a call, such as `1_000`, is its deadline in ticks of `Engine::advance_epoch`.
+//!
+//! The *probe* is a module that calls any host function. `input` takes the function, its parameters, the number of
+//! bytes to return from the address `OUT`, and the data to put at the address `DATA`.
+
+use std::sync::Arc;
 
 use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{
@@ -6,13 +14,13 @@ use quorate_core::module::{
 };
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_engine::{Config, Conversion, Engine, QueryError};
-use std::sync::Arc;
 
 use crate::common::probe::{DATA, GET, OUT, PUT, input};
 use crate::common::{
     ENGINE, apply_function, load, module, module_with, pair, probe, query, response, state_of,
 };
 
+/// Returns a read-only context in which the key `a` has the value `1`.
 fn reads() -> CallContext {
     let state = state_of(&[("a", "1")]);
     CallContext::new(state, Access::Reads, ModuleLimits::default())
@@ -26,6 +34,7 @@ fn run(hash: ModuleHash, input: &[u8], ticks: u64) -> CallResult {
 fn query_reads_the_state() {
     let hash = load(&ENGINE, probe::WAT);
     let ran = run(hash, &input(GET, &[DATA, 1, OUT, 1], 1, b"a"), 1_000);
+    // The length of the value as an i64, and the value.
     assert_eq!(response(&ran), b"\x01\0\0\0\0\0\0\x001");
 }
 
@@ -96,7 +105,7 @@ fn missing_query_export_and_missing_module_are_different_errors() {
 
 #[test]
 fn conversions_get_the_payload_kind_and_no_store() {
-    // The outcome is the input with a byte 0 before it.
+    // The input is at address 1024. The outcome begins at 1023, so it is the input with a byte 0 before it.
     let echo = "(i64.or (i64.shl (i64.const 1023) (i64.const 32))
                         (i64.extend_i32_u (i32.add (local.get $length) (i32.const 1))))";
     let body = format!(
@@ -113,15 +122,18 @@ fn conversions_get_the_payload_kind_and_no_store() {
     let limits = ModuleLimits::default();
     let json = "x".repeat(2 << 20);
     let ran = ENGINE.payload_from_json(hash, &limits, PayloadKind::Answer, &json, 1_000).unwrap();
+    // 4 is `PayloadKind::Answer`.
     assert_eq!(response(&ran)[..3], *b"\x04xx");
     assert_eq!(response(&ran).len(), 1 + json.len());
     let ran = ENGINE.payload_to_json(hash, &limits, PayloadKind::Command, b"", 1_000).unwrap();
     assert_eq!(ran.outcome, Err(Trap::NotAllowed));
 }
 
+/// A *brief* conversion has so little fuel that an async task may run it. It needs an idle instance, which an ordinary
+/// conversion leaves behind, and returns `None` if it cannot do the work.
 #[test]
 fn brief_conversion_needs_an_idle_instance_and_little_work() {
-    // Returns an empty payload, after a million rounds for each byte of JSON.
+    // Returns an empty payload, after a million rounds for each byte of JSON. The input has one more byte, its kind.
     let body = format!(
         "{} (func (export \"quorate_payload_from_json\") (param i32) (param $left i32) (result i64)
                 (local.set $left (i32.mul (i32.sub (local.get $left) (i32.const 1)) (i32.const 1000000)))
@@ -145,11 +157,13 @@ fn brief_conversion_needs_an_idle_instance_and_little_work() {
     assert_eq!(engine.convert_briefly(&short, 1), None);
     assert_eq!(engine.convert(&short, 1).unwrap().outcome, Ok(converted.clone()));
     assert_eq!(engine.convert_briefly(&short, 1), Some(converted.clone()));
+    // The idle instance does not serve a conversion with a different memory limit.
     let smaller = ModuleLimits { memory_bytes_max: limits.memory_bytes_max / 2, ..limits };
     assert_eq!(engine.convert_briefly(&conversion(&smaller, b""), 1), None);
 
     assert_eq!(engine.convert_briefly(&long, 1), None);
     assert_eq!(engine.convert(&long, 1).unwrap().outcome, Ok(converted));
+    // After running out of fuel, the engine refuses brief conversions for a while, but not forever.
     let refused = (0..1000).take_while(|_| engine.convert_briefly(&short, 1).is_none()).count();
     assert!((1..1000).contains(&refused), "{refused}");
 }
@@ -157,6 +171,7 @@ fn brief_conversion_needs_an_idle_instance_and_little_work() {
 #[test]
 fn module_with_json_payloads_needs_no_conversions() {
     let wat = module(&apply_function(&pair(0, 1)));
+    // Change the codec in the manifest.
     let hash = load(&ENGINE, &wat.replace("raw", "json"));
     let limits = ModuleLimits::default();
     let from = |kind, json| ENGINE.payload_from_json(hash, &limits, kind, json, 1_000).unwrap();
@@ -164,6 +179,7 @@ fn module_with_json_payloads_needs_no_conversions() {
     let text = " { \"add\": 5 }";
     assert_eq!(response(&from(PayloadKind::Command, text)), text.as_bytes());
     assert_eq!(response(&to(PayloadKind::Answer, b"5")), b"5");
+    // The payload of an error is plain text, and becomes a JSON string.
     assert_eq!(response(&to(PayloadKind::Error, b"not \"5\"")), b"\"not \\\"5\\\"\"");
     for broken in [from(PayloadKind::Command, "{"), to(PayloadKind::Response, b"")] {
         let error = broken.outcome.unwrap();
@@ -187,7 +203,7 @@ fn too_many_queries_at_once_are_refused() {
     assert!(engine.query_runner(hash, &limits).is_ok());
 }
 
-/// Returns a module whose queries count the calls of their instance, and trap after `times` calls.
+/// Returns a module that answers with the number of queries that its instance has run. Beyond `times`, it traps.
 fn counting(times: u32) -> String {
     let query = format!(
         "(global $asked (mut i32) (i32.const 0))

@@ -1,19 +1,23 @@
-//! Finds the queries that may have read a changed key, without looking at all others.
+//! Finds the live queries that may have read a changed key, without looking at all others.
 //!
 //! Every key in a range begins with the common prefix of its start and its end. So each range is filed under this
 //! prefix, and a changed key looks up its own prefixes. The range of a single key is filed under this key.
+//!
+//! For example, the range from `user/a` to `user/m` is filed under `user/`. A change of `user/bob` finds it there. So
+//! does a change of `user/zoe`, which is outside the range. That is why the results are only candidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::read_set::ReadSet;
 
-/// A subscription, and the position of a query in it.
+/// The id of a subscriber, and the position of a query among its queries.
 pub(super) type QueryId = (u64, usize);
 
 #[derive(Debug, Default)]
 pub(super) struct RangeIndex {
+    /// The prefix of each range, with the query that has read the range.
     entries: BTreeSet<(Vec<u8>, QueryId)>,
-    /// Number of entries by the length of their prefix.
+    /// Number of entries by the length of their prefix. A changed key looks up only its prefixes of these lengths.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -40,6 +44,7 @@ impl RangeIndex {
 
     /// Returns all queries that have read one of `keys`, and perhaps others.
     pub(super) fn candidates(&self, keys: &[Vec<u8>]) -> BTreeSet<QueryId> {
+        // With so many keys, it is cheaper to return all queries than to look up each prefix.
         if keys.len() * self.lengths.len() > self.entries.len() {
             return self.entries.iter().map(|(_, query)| *query).collect();
         }
@@ -49,6 +54,7 @@ impl RangeIndex {
         }
         let mut found = BTreeSet::new();
         for prefix in prefixes {
+            // `(0, 0)` is the smallest `QueryId`.
             let entries = self.entries.range((prefix.to_vec(), (0, 0))..);
             let with_prefix = entries.take_while(|(filed_under, _)| filed_under == prefix);
             found.extend(with_prefix.map(|(_, query)| *query));
@@ -57,9 +63,11 @@ impl RangeIndex {
     }
 }
 
+/// Returns for each range the common prefix of its start and its end.
 fn prefixes(reads: &ReadSet) -> impl Iterator<Item = &[u8]> {
     reads.ranges().iter().map(|(start, end)| {
-        &start[..start.iter().zip(end).take_while(|(start, end)| start == end).count()]
+        let common_length = start.iter().zip(end).take_while(|(left, right)| left == right).count();
+        &start[..common_length]
     })
 }
 

@@ -4,8 +4,8 @@
 //! 2. Mark the queries that have read such a key, and queue their subscribers.
 //! 3. Give each queued subscriber a *turn*: run its marked queries, and deliver the changed answers (`turns.rs`).
 //!
-//! A round has limited time. A subscriber that does not get its turn keeps its marks for the next round. So all its
-//! answers belong to one view.
+//! A *subscriber* is one subscription, or a group of equal ones. A round has limited time, but a turn is never split:
+//! a subscriber that does not get its turn keeps all its marks for the next round. So its answers belong to one view.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::module_queries::Asker;
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// After this time a round begins no further turn, and the next round takes a newer view.
 const ROUND_TIME: Duration = Duration::from_millis(50);
-/// Streams that are woken before the task yields to the other tasks of the node.
+/// Maximum number of HTTP streams that are woken before the task yields to the other tasks of the node.
 const WAKES_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -42,20 +42,24 @@ pub(super) enum Message {
 #[derive(Debug)]
 pub(super) struct NewSubscription {
     pub(super) id: u64,
-    /// Subscriptions with the same hash form a group, which is served as one subscriber. Only visitors have one.
+    /// Subscriptions with the same hash form a group, which is served as one subscriber. Only visitors, who have not
+    /// signed in, have groups.
     pub(super) group: Option<Hash>,
     pub(super) asker: Asker,
+    /// The subscriber's budget of memory and time.
     pub(super) share: Share,
     /// The module for which the payloads were encoded.
     pub(super) module: ModuleHash,
-    /// Each payload comes with the subscriber's number for it.
+    /// The payload of each query, with the number by which the stream recognises its answers.
     pub(super) payloads: Vec<(usize, Vec<u8>)>,
+    /// Passes the answers to the subscription's HTTP stream.
     pub(super) mailbox: Arc<Mailbox>,
 }
 
 struct Rounds {
     deps: Arc<LiveQueryDeps>,
     shared: Arc<Shared>,
+    /// There are two such tasks: one for clients and users, and one for visitors.
     lane: Lane,
     /// The id of a subscriber is that of its first subscription.
     subscribers: BTreeMap<u64, Subscriber>,
@@ -65,14 +69,14 @@ struct Rounds {
     read_ranges: RangeIndex,
     /// Subscribers with marked queries, in the order of their turns. Some may have gone.
     queue: VecDeque<u64>,
-    /// Queries that have reached their deadline, and when they may run again. Otherwise each subscriber of such
-    /// a query would stop the task for seconds.
+    /// Queries that have run into their deadline, by hash, and when they may run again. Without this record, the task
+    /// would lose seconds again for each subscriber of such a query.
     too_slow: BTreeMap<Hash, Instant>,
     /// The queue to [`wake_streams`].
     to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
 }
 
-/// Serves the subscriptions of a lane, until `messages` is closed.
+/// Serves the subscriptions of a lane (either clients and users, or visitors), until `messages` is closed.
 pub(super) async fn run(
     deps: Arc<LiveQueryDeps>,
     shared: Arc<Shared>,
@@ -180,6 +184,7 @@ impl Rounds {
         subscriber.mailboxes.insert(id, mailbox);
     }
 
+    /// Removes a subscription, and also its subscriber if no other subscription shares it.
     fn unsubscribe(&mut self, id: u64, group: Option<Hash>) {
         let id_of_group = group.and_then(|group| self.groups.get(&group).copied());
         let subscriber_id = id_of_group.unwrap_or(id);
@@ -188,11 +193,11 @@ impl Rounds {
             self.deps.metrics.live_queries.dec_by(subscriber.queries.len() as i64);
         }
         if subscriber.mailboxes.is_empty() {
-            self.remove(subscriber_id);
+            self.remove_subscriber(subscriber_id);
         }
     }
 
-    fn remove(&mut self, id: u64) -> Option<Subscriber> {
+    fn remove_subscriber(&mut self, id: u64) -> Option<Subscriber> {
         let subscriber = self.subscribers.remove(&id)?;
         if let Some(group) = &subscriber.group {
             self.groups.remove(group);
@@ -228,6 +233,7 @@ impl Rounds {
             };
             self.take_turns(round);
         }
+        // Keep-alives tell the readers that the answers are valid up to this entry, unless they still wait for a turn.
         shared.index[self.lane as usize].store(index, Ordering::Release);
     }
 
@@ -266,6 +272,7 @@ impl Rounds {
             && let Some(id) = self.queue.pop_front()
         {
             let Some(subscriber) = self.subscribers.get_mut(&id) else { continue };
+            // The subscriber has used more than its share of the time.
             if subscriber.share.must_wait(now) {
                 postponed.push(id);
                 continue;
@@ -277,8 +284,15 @@ impl Rounds {
             match turn {
                 Ok(()) => {}
                 Err(Obstacle::Busy) => postponed.push(id),
-                Err(Obstacle::TooSlow) if subscriber.share.forgive(now) => postponed.push(id),
-                Err(Obstacle::TooSlow) => self.end(id, End::TooSlow),
+                Err(Obstacle::TooSlow) => {
+                    // A subscriber gets a second chance, unless it had one recently.
+                    let is_forgiven = subscriber.share.forgive(now);
+                    if is_forgiven {
+                        postponed.push(id);
+                    } else {
+                        self.end(id, End::TooSlow);
+                    }
+                }
                 Err(Obstacle::End(end)) => self.end(id, end),
             }
         }
@@ -287,7 +301,7 @@ impl Rounds {
 
     /// Removes a subscriber, and tells all its subscriptions why.
     fn end(&mut self, id: u64, end: End) {
-        let Some(subscriber) = self.remove(id) else { return };
+        let Some(subscriber) = self.remove_subscriber(id) else { return };
         for mailbox in subscriber.mailboxes.into_values() {
             mailbox.content.lock().end = Some(end);
             let _ = self.to_wake.send(mailbox);

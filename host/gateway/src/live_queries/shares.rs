@@ -2,7 +2,8 @@
 //!
 //! Each subscriber has a [`Share`]. Its memory is a count of bytes with a limit. Its time works like a leaky bucket:
 //! each *turn*, in which the subscriber's queries run, adds a multiple of its duration to the share's debt. The debt
-//! drains in real time, and a share with too much debt gets no turn.
+//! drains in real time, and a share with too much debt gets no turn. For example, a user's turn of 100 ms adds a second
+//! of debt. The next turn can begin half a second later, when the debt has drained to [`DEBT_MAX`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,11 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_runtime::drive::Instant;
 
-/// Limit of all payloads, read sets and unsent answers in a lane.
+/// Limit of all payloads, read sets and unsent answers in a [`Lane`].
 const BYTES_MAX: usize = 64 << 20;
 /// Limit for the share of one user or visitor.
 const USER_BYTES_MAX: usize = 4 << 20;
-/// A query gets this much even beyond the limits. So the large subscriptions end, and not the small ones.
+/// A reservation of at most this size for each query succeeds even beyond the limits. So if memory runs out, only the
+/// large subscriptions end.
 const SMALL_BYTES: usize = 2 << 10;
 /// A turn adds this multiple of its duration to the debt. So a share gets a tenth of the thread's time.
 const DEBT_FACTOR: u32 = 10;
@@ -25,7 +27,8 @@ const VISITOR_DEBT_FACTOR: u32 = 2;
 const DEBT_MAX: Duration = Duration::from_millis(500);
 /// Backoff after a turn that was too slow.
 pub(super) const TOO_SLOW_BACKOFF: Duration = Duration::from_secs(1);
-/// A slow turn is forgiven once in this time, because the node may have stalled.
+/// A turn that is too slow ends the subscription. But the cause may be a stall of the node, and not the query. So once
+/// in this time, a slow turn is *forgiven*: it is repeated after [`TOO_SLOW_BACKOFF`].
 const FORGIVING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A group of subscribers with its own task and its own memory. So visitors take nothing from clients and users.
@@ -35,7 +38,7 @@ pub(super) enum Lane {
     Visitors,
 }
 
-/// The memory and time of one stream of a client or visitor, or of all streams of a user. Clones count together.
+/// The memory and time of one stream of a client or visitor, or of all streams of a user. Clones use the same budget.
 #[derive(Debug, Clone)]
 pub struct Share(Arc<Usage>);
 
@@ -102,6 +105,7 @@ impl Share {
         let mut time = self.0.time.lock();
         let is_forgiven = now >= time.forgives_from;
         if is_forgiven {
+            // With this debt, `must_wait` is true for exactly `TOO_SLOW_BACKOFF`.
             time.in_debt_until = now + DEBT_MAX + TOO_SLOW_BACKOFF;
             time.forgives_from = now + FORGIVING_INTERVAL;
         }
@@ -135,7 +139,7 @@ impl MemoryBudget {
         let reservation = Reservation { total: Arc::clone(of_lane), share: share.clone(), bytes };
         let has_room = total <= BYTES_MAX && own <= share.0.bytes_max;
         let is_small = bytes <= queries * SMALL_BYTES;
-        // Otherwise the reservation is dropped, which returns its bytes.
+        // A refused reservation is dropped, which returns its bytes.
         if has_room || is_small { Some(reservation) } else { None }
     }
 }

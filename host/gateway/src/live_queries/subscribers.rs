@@ -1,7 +1,7 @@
 //! The state that the task for live queries keeps about each subscriber and its queries.
 //!
 //! A query is *marked* if it must run: because it is new, or because a key that it has read has changed. A subscriber
-//! with a marked query is *queued*, and waits for its turn. The turn removes the marks.
+//! with a marked query is *queued*, and waits for its *turn*, in which its marked queries run and lose their marks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use crate::module_queries::Asker;
 /// One subscription, or a *group* of visitors' subscriptions with equal queries.
 pub(super) struct Subscriber {
     pub(super) asker: Asker,
+    /// The subscriber's budget of memory and time.
     pub(super) share: Share,
     /// The module for which the payloads were encoded.
     pub(super) module: ModuleHash,
     /// The hash that the subscriptions of a group have in common. `None` for clients and users.
     pub(super) group: Option<Hash>,
     pub(super) queries: Vec<Query>,
-    /// By the id of their subscription.
+    /// Pass answers to the subscriptions. By the id of the subscription.
     pub(super) mailboxes: BTreeMap<u64, Arc<Mailbox>>,
     pub(super) is_queued: bool,
 }
@@ -36,6 +37,7 @@ pub(super) struct Query {
     pub(super) is_marked: bool,
     /// The ranges of keys that the last run has read.
     pub(super) reads: Arc<ReadSet>,
+    /// Counts the memory of `reads` against the share.
     pub(super) reads_memory: Option<Reservation>,
     /// The hash of the last answer. `None` before the first run.
     pub(super) answer_hash: Option<Hash>,

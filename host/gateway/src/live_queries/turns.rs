@@ -1,5 +1,6 @@
 //! The turn of one subscriber within a round of live queries: run its marked queries, and deliver the answers that
-//! have changed. `rounds.rs` decides whose turn it is.
+//! have changed. A query is *marked* if it is new, or if a key that it has read has changed. `rounds.rs` decides whose
+//! turn it is.
 //!
 //! A turn delivers nothing unless all marked queries have run. So the answers of a subscriber always belong to one
 //! view of the data.
@@ -24,6 +25,8 @@ use crate::module_queries::QueryBatch;
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Memory for a range of keys and its entry in the [`RangeIndex`], not counting the keys themselves.
 const RANGE_BYTES: usize = 128;
+/// The number of queries that a reservation of memory is for.
+const ONE_QUERY: usize = 1;
 
 /// The reason why a turn has no answers.
 pub(super) enum Obstacle {
@@ -52,15 +55,18 @@ pub(super) struct Round<'a> {
     /// The log index of the view.
     pub(super) index: u64,
     pub(super) batch: QueryBatch<'a>,
-    /// The queries that have run so far, by their identity.
+    /// The queries that have run so far, by their *identity*: the hash of the sender and the payload.
     pub(super) runs: BTreeMap<Hash, Run>,
 }
 
 impl Round<'_> {
     /// Gives the subscriber `id` its turn. Blocks.
     ///
-    /// Updates `read_ranges` with the keys that the queries have read. `too_slow` has the identities of the queries
-    /// that may not run now. A query that reaches its deadline is added there, with the end of its backoff.
+    /// The turn runs the marked queries, records in `read_ranges` which keys they have read, and delivers the answers.
+    /// It fails if the subscriber has no memory left for a new read set or a changed answer.
+    ///
+    /// `too_slow` has the identities of the queries that may not run now. A query that reaches its deadline is added
+    /// there, with the end of its backoff.
     pub(super) fn take_turn(
         &mut self,
         id: u64,
@@ -77,7 +83,8 @@ impl Round<'_> {
             if query.reads != reads {
                 // Release the old memory first, so that it does not count against the new reservation.
                 query.reads_memory = None;
-                let memory = self.shared.memory.reserve(&subscriber.share, bytes_of(&reads), 1);
+                let bytes = bytes_of(&reads);
+                let memory = self.shared.memory.reserve(&subscriber.share, bytes, ONE_QUERY);
                 query.reads_memory = Some(memory.ok_or(NO_MEMORY)?);
                 read_ranges.remove((id, position), &query.reads);
                 read_ranges.insert((id, position), &reads);
@@ -148,7 +155,8 @@ impl Round<'_> {
             _ => return Err(Obstacle::Busy),
         };
         let answer_hash = hash_answer(tag, code, payload);
-        let memory = self.shared.memory.reserve(&subscriber.share, payload.len(), 1);
+        // A lack of memory is no error yet, because an unchanged answer need not be kept. `take_turn` decides.
+        let memory = self.shared.memory.reserve(&subscriber.share, payload.len(), ONE_QUERY);
         let answer = Arc::new(Answer { outcome, json: OnceCell::new(), memory });
         let run = Run { answer, answer_hash, reads };
         self.runs.insert(query.identity, run.clone());

@@ -21,7 +21,7 @@ use super::ANSWER_TIME_MAX;
 pub(super) const ENDED: &str = "the connection to the leader has ended";
 pub(crate) const SILENT: &str = "the leader does not answer";
 
-/// An encoded message.
+/// An encoded message, or the error of encoding it.
 pub(crate) type Frame = Result<Vec<u8>, quorate_protocol::EncodeError>;
 
 #[derive(Debug)]
@@ -32,8 +32,10 @@ pub(crate) struct LeaderAnswer {
 }
 
 impl LeaderAnswer {
-    /// Returns true if the cluster has looked up the idempotency key of the command. Only then does the outcome
-    /// hold for earlier attempts, too.
+    /// Returns true if the outcome also holds for earlier attempts to send this command.
+    ///
+    /// That is so if the cluster has looked up the idempotency key: the command has reached the log, or the key belongs
+    /// to a different command (`Conflict`). A refusal such as `Overloaded` says nothing about earlier attempts.
     pub(crate) fn covers_all_attempts(&self) -> bool {
         self.index > 0 || self.outcome == Outcome::Conflict
     }
@@ -63,7 +65,8 @@ impl FailedAttempt {
 pub(crate) struct CallConnection {
     leader: NodeId,
     outgoing: mpsc::Sender<Vec<u8>>,
-    /// `None` once the connection has ended. Setting it to `None` drops the replies, and so fails all requests.
+    /// `None` once the connection has ended. Setting it to `None` closes the channel of each waiting request, which
+    /// then fails.
     waiting: Arc<Mutex<Option<Waiting>>>,
 }
 

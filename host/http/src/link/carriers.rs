@@ -1,5 +1,8 @@
-//! The connections of streams to the leader. Each is a [channel](quorate_gateway::channels) within a shared socket,
-//! its *carrier*. In this file, the *client* of a channel is the session that this node holds for a stream.
+//! Connects the event streams of the HTTP API to the leader.
+//!
+//! This node holds a session for each stream, and each session needs a connection. To save sockets, that connection is
+//! a [channel](quorate_gateway::channels) within a shared socket, its *carrier*. In this file, the *client* of a
+//! channel is the code on this node that holds the session.
 //!
 //! Thousands of sessions lose their leader at once, and their attempts to find a new one would starve the election. So
 //! a channel exists at once, but its frames wait until this node knows a leader. Also, only a few channels may be
@@ -31,6 +34,8 @@ use super::{ANSWER_TIME_MAX, Connecting};
 const OPENING_MAX: usize = 128;
 /// Interval at which a task looks for a new leader. Also the backoff after a failed connection.
 const LEADER_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which the task of an open socket checks that its node still leads.
+const LEADER_CHANGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to the client address of a node.
 type OpenSocket = Box<dyn Fn(String) -> Connecting + Send + Sync>;
@@ -71,10 +76,11 @@ impl CarrierHandle {
     }
 }
 
-/// The other end of a client's connection. Dropping it ends the connection.
+/// The carrier's side of a channel. The client has the other ends of both queues. Dropping this ends the channel.
 struct Channel {
     from_client: mpsc::Receiver<Vec<u8>>,
     to_client: mpsc::Sender<Vec<u8>>,
+    /// From [`Carriers::opening`].
     opening_permit: OwnedSemaphorePermit,
 }
 
@@ -115,7 +121,7 @@ impl Carriers {
         })
     }
 
-    /// Opens a channel to the leader. Uses `endpoint` only if this node knows no leader for a long time.
+    /// Opens a channel to the leader. Uses `endpoint` only if this node still knows no leader after a few seconds.
     pub(super) fn open_channel(self: &Arc<Self>, endpoint: String) -> NodeConnection {
         let (outgoing, from_client) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
         let (to_client, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
@@ -132,7 +138,7 @@ impl Carriers {
                 () = to_client.closed() => return,
                 ready = ready => ready,
             };
-            this.add(
+            this.assign_to_carrier(
                 leader.unwrap_or(endpoint),
                 Channel { from_client, to_client, opening_permit },
             );
@@ -153,7 +159,7 @@ impl Carriers {
     }
 
     /// Gives a channel to a carrier that has room, or to a new one.
-    fn add(self: &Arc<Self>, endpoint: String, channel: Channel) {
+    fn assign_to_carrier(self: &Arc<Self>, endpoint: String, channel: Channel) {
         let mut carriers = self.carriers.lock();
         carriers.retain(|carrier| !carrier.channels.is_closed());
         if let Some(carrier) = carriers.iter().find(|carrier| carrier.has_room_for(&endpoint)) {
@@ -187,7 +193,7 @@ impl Carriers {
         };
         let other_leader = async {
             while (self.leader)().is_none_or(|leader| leader == endpoint) {
-                self.driver.sleep(5 * LEADER_INTERVAL).await;
+                self.driver.sleep(LEADER_CHANGE_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -197,20 +203,21 @@ impl Carriers {
         }
     }
 
-    /// The task of one carrier.
+    /// The task of one carrier: connects, offers channels, and serves those that arrive in `added`.
     async fn run_carrier(
         self: &Arc<Self>,
         endpoint: &str,
         mut added: mpsc::UnboundedReceiver<AddedChannel>,
     ) {
-        let channels = &mut added;
+        // The `move` block below must take only a reference, because `added` is needed afterwards.
+        let added_ref = &mut added;
         let carrying = self.with_socket(endpoint, |mut socket| async move {
             socket.outgoing.send(offer_channels()).await.ok()?;
             let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
             if answer != CHANNELS_ACCEPTED {
                 return Some(OfferAnswer::Declined);
             }
-            carry(socket, channels, &self.driver).await;
+            carry(socket, added_ref, &self.driver).await;
             Some(OfferAnswer::Accepted)
         });
         let offer_answer = carrying.await;
@@ -218,6 +225,7 @@ impl Carriers {
             // The clients connect again as soon as their channels are dropped below, so back off first.
             self.driver.sleep(LEADER_INTERVAL).await;
         }
+        // Take no more channels, and empty the queue. Dropping a channel makes its client connect again.
         added.close();
         while let Some(AddedChannel { channel, .. }) = added.recv().await {
             if offer_answer == Some(OfferAnswer::Declined) {
@@ -226,16 +234,17 @@ impl Carriers {
         }
     }
 
+    /// Serves a channel as an ordinary connection, for an older node that knows no channels.
     fn give_own_socket(self: &Arc<Self>, endpoint: String, channel: Channel) {
         let this = Arc::clone(self);
         self.driver.task(async move {
-            this.with_socket(&endpoint, |socket| copy(socket, channel)).await;
+            this.with_socket(&endpoint, |socket| copy_over_own_socket(socket, channel)).await;
         });
     }
 }
 
 /// Copies frames between a channel and a socket of its own. Returns `None` when one of them ends.
-async fn copy(mut socket: NodeConnection, channel: Channel) -> Option<()> {
+async fn copy_over_own_socket(mut socket: NodeConnection, channel: Channel) -> Option<()> {
     let Channel { mut from_client, to_client, opening_permit } = channel;
     let mut opening_permit = Some(opening_permit);
     loop {
@@ -258,6 +267,7 @@ async fn carry(
     driver: &Driver,
 ) {
     let mut channels = OpenChannels::new();
+    // Each round handles a frame from the leader, a new channel, or a frame from a client.
     while !channels.from_clients.is_empty() || !added.is_empty() {
         let outgoing_frame = tokio::select! {
             biased;
@@ -273,6 +283,7 @@ async fn carry(
             }
             Some(channel) = added.recv() => {
                 let Some(number) = channels.open(channel, driver.now()) else {
+                    // This channel is dropped, so its client connects again, and gets a different carrier.
                     added.close();
                     continue;
                 };
@@ -283,6 +294,7 @@ async fn carry(
                 frame
             }
         };
+        // A client that has ended sends a last frame, `Close` (see `frames_of`).
         if let Some(ChannelFrame::Close(number)) = ChannelFrame::decode(&outgoing_frame) {
             channels.close(number);
         }
@@ -300,7 +312,7 @@ struct OpenChannels {
     from_clients: SelectAll<BoxStream<'static, Vec<u8>>>,
     /// A carrier never uses a number twice.
     unused_numbers: RangeInclusive<u16>,
-    /// The time at which a channel was opened, if nothing has arrived on the carrier since.
+    /// The time of the oldest `Open` after which nothing has arrived on the carrier. It reveals a dead socket.
     unanswered_since: Option<Instant>,
 }
 
@@ -385,11 +397,12 @@ mod tests {
         Box::pin(std::future::ready(Ok(NodeConnection { outgoing, incoming })))
     }
 
+    /// Returns carriers that may open three sockets, each to an `echo_node`.
     fn carriers(answer: &'static [u8], leader: LeaderAddress) -> Arc<Carriers> {
         Carriers::new(Box::new(move |_| echo_node(answer)), leader, Driver::node().unwrap(), 3)
     }
 
-    /// Returns a connection, if it gets its own frame back.
+    /// Opens a channel, and sends `number` over it. Returns the connection if the frame comes back.
     async fn connect(carriers: &Arc<Carriers>, number: usize) -> Option<NodeConnection> {
         let mut connection = carriers.open_channel("tcp://node:1".to_owned());
         connection.outgoing.send(number.to_string().into_bytes()).await.ok()?;

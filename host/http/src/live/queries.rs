@@ -1,4 +1,4 @@
-//! Reads the queries of a live stream, and subscribes to them.
+//! Reads the queries of a request to `/v1/live`, and subscribes to them, so that they run again when the data changes.
 //!
 //! A request has a single query in its path, as in `/v1/live/get`. Or its body is an object with several queries, each
 //! under a *label* that the client has chosen: `{"a":{"get":"x"},"b":"count"}`.
@@ -36,6 +36,7 @@ impl Query {
     }
 }
 
+/// `name` is the name of the query in the path, if there is one.
 pub(super) fn read_queries(
     sender: &Sender,
     name: Option<&str>,
@@ -65,7 +66,8 @@ pub(super) fn read_queries(
 }
 
 pub(super) struct Subscribed {
-    /// Has the queries that the active module accepts. The number of each is its position in the stream.
+    /// The subscription to the queries that the active module accepts. It identifies each by its position in the list
+    /// of the stream's queries.
     pub(super) subscription: Subscription,
     /// All other queries.
     pub(super) refusals: Vec<Refusal>,
@@ -95,7 +97,7 @@ pub(super) async fn subscribe(
     }
 }
 
-/// An error is the reason why this is not possible right now.
+/// Makes one attempt. An error is the reason why subscribing is not possible right now.
 async fn try_subscribe(
     cluster: &Cluster,
     sender: &Sender,

@@ -10,8 +10,9 @@
 //! data: {...}
 //! ```
 //!
-//! The stream must never let its reader trust old answers. So it ends if the node is cut off or overloaded. It also
-//! ends if the reader loses its rights, or if the node stops. After a deployment, it subscribes again by itself.
+//! The *reader* is the HTTP client. The stream must never let it trust old answers. So it ends if the node is cut off
+//! or overloaded. It also ends if the reader loses its rights, or if the node stops. After a deployment, it subscribes
+//! again by itself.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ use crate::outcomes::answer_json;
 use crate::problem::Problem;
 use crate::sender::Sender;
 
-/// A silent stream gets a comment after this time. Clients expect one within five seconds.
+/// A silent stream gets a keep-alive after this time: an SSE comment, which is a line that begins with a colon. Clients
+/// expect one within five seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
 /// A stream ends if its queries have waited this long for their run.
 const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
@@ -41,17 +43,21 @@ const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) struct LiveStream {
     api: Arc<Api>,
     sender: Sender,
+    /// The reader's budget of memory and time.
     share: Share,
     queries: Vec<Query>,
     subscription: Subscription,
-    /// These go out with the first answers of the subscription.
+    /// The queries that the module has refused. Their errors go out with the first answers of the subscription.
     refusals: Vec<Refusal>,
     /// The newest log index that the reader was told. 0 before the first event.
     index: u64,
+    /// Signals a change of the list of clients, after which the reader's rights are checked again.
     clients_changed: watch::Receiver<()>,
     /// The memory of the event that is being written to the connection.
     event_memory: Option<Reservation>,
+    /// Counts the stream and its queries against the limits of the node.
     _permits: LivePermits,
+    /// The memory that the queries themselves take.
     _query_memory: Reservation,
 }
 
@@ -88,7 +94,7 @@ impl LiveStream {
     }
 
     pub(super) fn into_body(self) -> Body {
-        // The state becomes `None` with the last event.
+        // The state of `unfold` is the stream itself, or `None` once the event `end` has been sent.
         let events = futures::stream::unfold(Some(Box::new(self)), async |stream| {
             let mut stream = stream?;
             let (event, rest) = match stream.next().await {
@@ -116,7 +122,7 @@ impl LiveStream {
                 biased;
                 _ = stopping.wait_for(|stopping| *stopping) => return Err(api.gave_up("it ends its streams")),
                 Ok(()) = self.clients_changed.changed() => {
-                    // Waiting has marked the change as seen, but the check below must still see it.
+                    // `changed` has marked the change as seen. Undo that, so that `check_may_continue` sees it.
                     self.clients_changed.mark_changed();
                     None
                 }
@@ -140,11 +146,14 @@ impl LiveStream {
     fn check_may_continue(&mut self) -> Result<Instant, Problem> {
         let api = &self.api;
         let now = api.driver.now();
+        // The node counts as cut off from this time on, unless a leader confirms its data before.
         let cut_off_at = api.started()?.cluster.live_queries.cut_off_at();
         if now >= cut_off_at {
             return Err(Problem::unavailable(CUT_OFF));
         }
-        if self.subscription.waiting_since().is_some_and(|since| now >= since + WAITING_TIME_MAX) {
+        let is_overloaded =
+            self.subscription.waiting_since().is_some_and(|since| now >= since + WAITING_TIME_MAX);
+        if is_overloaded {
             let detail = "the queries of this stream have waited too long for their run";
             return Err(too_many(api, detail));
         }
@@ -165,7 +174,7 @@ impl LiveStream {
         }
     }
 
-    /// Returns a comment. After the first event, it has the log index up to which the answers are still valid.
+    /// Returns a keep-alive. After the first event, it has the log index up to which the answers are still valid.
     fn keep_alive(&mut self) -> String {
         if self.index == 0 {
             return ":\n\n".to_owned();
@@ -188,8 +197,8 @@ impl LiveStream {
                 Ok(None)
             }
             Err(End::NoMemory) => Err(no_memory(&self.api)),
-            // Keep this slug: by it, generated clients since release 0.1.3 know to search for the query that is at
-            // fault.
+            // Keep the name `too-slow`. When generated clients since release 0.1.3 see it, they search for the query
+            // that is at fault.
             Err(End::TooSlow) => Err(Problem::new(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "too-slow",
@@ -199,7 +208,8 @@ impl LiveStream {
         }
     }
 
-    /// Returns `None` if the reader already has all answers of the update.
+    /// Returns the event with the answers of an update, and with any refusals that are not sent yet. Returns `None` if
+    /// the reader already has them all.
     async fn event_for(&mut self, update: Update) -> Result<Option<String>, Problem> {
         let Update { index, answers } = update;
         let api = Arc::clone(&self.api);
@@ -213,49 +223,56 @@ impl LiveStream {
             results.push(QueryResult { position: *position, json });
         }
         for (position, answer) in &answers {
+            // Streams with the same query share an answer, and only the first one converts it.
             let json = answer.json.get_or_init(|| self.convert(started, index, answer)).await;
             results.push(QueryResult { position: *position, json });
         }
         // Send only the results that differ from those which the reader has. After a new subscription, many do not.
-        results.retain(|result| {
-            let query = &mut self.queries[result.position];
-            let is_new = query.sent_hash != Some(result.json.hash);
-            query.sent_hash = Some(result.json.hash);
-            is_new
-        });
+        results.retain(|result| self.mark_as_sent(result));
         self.index = index;
         if results.is_empty() {
             return Ok(None);
         }
-        self.write_event(index, &results).map(Some)
+        self.format_event(index, &results).map(Some)
+    }
+
+    /// Records a result as the last one of its query that the reader gets. Returns false if the reader has it already.
+    fn mark_as_sent(&mut self, result: &QueryResult<'_>) -> bool {
+        let query = &mut self.queries[result.position];
+        let is_new = query.sent_hash != Some(result.json.hash);
+        query.sent_hash = Some(result.json.hash);
+        is_new
     }
 
     /// Converts an answer over the data at `index` to JSON.
-    async fn convert(&self, api: &StartedApi, index: u64, answer: &Answer) -> AnswerJson {
+    async fn convert(&self, started: &StartedApi, index: u64, answer: &Answer) -> AnswerJson {
         // Visitors have a limit of their own, in `answer_json`.
         let _conversion_permit = match self.sender.visitors() {
             Some(_) => None,
-            None => Some(api.streams.conversions.acquire().await),
+            None => Some(started.streams.conversions.acquire().await),
         };
-        match answer_json(&api.cluster, &self.sender, index, answer.outcome.clone()).await {
+        match answer_json(&started.cluster, &self.sender, index, answer.outcome.clone()).await {
             Ok(json) => with_hash(Ok(on_one_line(&json))),
             Err(problem) => with_hash(Err(self.json_of(problem))),
         }
     }
 
-    fn write_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
+    /// Returns the text of an event, and reserves the memory for it.
+    ///
+    /// A stream either has labelled queries, whose results become the fields of one JSON object, or it has a single
+    /// query without a label, whose result is the whole event.
+    fn format_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
         let mut pieces: Vec<&str> = Vec::new();
         for result in results {
             let label = self.queries[result.position].label.as_deref();
             match (label, &result.json.text) {
-                // Labelled results are the fields of one object. Each field begins with a comma.
+                // Each field begins with a comma. The first comma is removed below.
                 (Some(label), Ok(json)) => {
                     pieces.extend([",", label, r#":{"answer":"#, json.as_str(), "}"])
                 }
                 (Some(label), Err(json)) => {
                     pieces.extend([",", label, r#":{"problem":"#, json.as_str(), "}"])
                 }
-                // The query in a path is the only one of its stream, and has the whole event to itself.
                 (None, Ok(json)) => pieces.extend(["data: ", json.as_str()]),
                 (None, Err(json)) => pieces.extend(["event: problem\ndata: ", json.as_str()]),
             }
@@ -265,6 +282,7 @@ impl LiveStream {
         self.event_memory =
             Some(reserve_memory(&self.api, &self.share, bytes, self.queries.len())?);
         let text = pieces.concat();
+        // Only labelled results begin with a comma.
         match text.strip_prefix(',') {
             Some(fields) => Ok(format!("id: {index}\ndata: {{{fields}}}\n\n")),
             None => Ok(format!("id: {index}\n{text}\n\n")),
@@ -283,6 +301,7 @@ fn on_one_line(json: &str) -> String {
     json.trim().replace(['\n', '\r'], " ")
 }
 
+/// `text` is the JSON of an answer, or else that of a problem.
 fn with_hash(text: Result<String, String>) -> AnswerJson {
     let (Ok(json) | Err(json)) = &text;
     let hash = half_hash(json.as_bytes());

@@ -25,7 +25,8 @@ impl RequestJson {
     /// Returns the problem for the module's message `reason`.
     pub(super) fn refused(&self, reason: &str) -> Problem {
         let detail = match reason.split_once(", expected") {
-            // Cut off the rest. It lists all commands or queries, including those that are closed to users.
+            // Cut off the rest. It lists all commands or queries, including those that only the operator's programs may
+            // send.
             Some((start, _)) if self.is_from_person && start.contains("unknown variant") => {
                 start.to_owned()
             }
@@ -44,8 +45,8 @@ impl RequestJson {
         Problem::new(StatusCode::BAD_REQUEST, "invalid-payload", title, detail)
     }
 
-    /// Replaces the line and column at the end of serde's message with the field that is there. They would not help
-    /// the client, because they refer to `json`, which it has not sent in this form.
+    /// Replaces the line and column at the end of serde's message with the field that is there. Line and column would
+    /// not help the client: they refer to `self.json`, which may also contain the name from the URL.
     fn with_field(&self, reason: &str) -> String {
         let Some((message, location)) = reason.rsplit_once(" at line ") else {
             return reason.to_owned();

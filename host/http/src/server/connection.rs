@@ -5,7 +5,8 @@
 //! - The connection ends after a success. Nothing is left to do.
 //! - It ends after a refusal. The server then *lingers*: it discards the rest of the request before it closes. Closing
 //!   a connection with unread bytes resets it, and the client would lose the refusal.
-//! - A response is [`Detached`]. The server drops hyper's state, and writes the event stream or runs the tunnel itself.
+//! - A response is [`Detached`]. The server drops hyper's state, and itself writes the response's server-sent events,
+//!   or runs its [`Tunnel`].
 //!
 //! During an event stream, the server also watches for the client to close the connection, and then stops at once.
 
@@ -41,7 +42,7 @@ const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
 /// Time for which the rest of a refused request is discarded.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
-/// Limits the head of a request, and the bytes that wait for a slow reader.
+/// Limits the head of a request, and the bytes that wait for a slow client.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 type Writer = WriteHalf<Box<dyn ByteStream>>;
@@ -49,7 +50,7 @@ type Writer = WriteHalf<Box<dyn ByteStream>>;
 /// The state of a connection. It is shared between the service that hyper calls and the code around hyper.
 struct Connection {
     reader: SharedReader,
-    /// Signals an event stream whose client still has its sending side open.
+    /// Signals the start of an event stream. From then on, a client that closes its sending side has left.
     stream_began: Notify,
     /// Signals that `detached_response` is set.
     detach: Notify,
@@ -89,14 +90,14 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 self.linger(&connection.reader, &mut writer).await;
             }
         };
-        let reader_has_left_stream = async {
+        let client_has_left_stream = async {
             connection.stream_began.notified().await;
-            connection.reader.ended().await;
+            connection.reader.discard_until_closed().await;
         };
         tokio::select! {
             biased;
             () = serving => {}
-            () = reader_has_left_stream => {}
+            () = client_has_left_stream => {}
         }
     }
 
@@ -114,7 +115,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 if response.extensions().get::<Detached>().is_none() {
                     return Either::Left(ready(Ok::<_, Infallible>(response)));
                 }
-                // hyper never gets this response. It waits until `serve` drops it.
+                // Pass the response to `serve` instead of hyper. hyper keeps waiting for it, until `serve` drops hyper.
                 *connection.detached_response.lock() = Some(response);
                 connection.detach.notify_one();
                 Either::Right(pending())
@@ -135,6 +136,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                     tracing::debug!(%error, "an {} connection broke", self.options.name);
                 }
             }
+            // The connection is too old, or the server stops. Let the running request finish, and take no more.
             () = wait_unless_stopping(self.stopping.clone(), time_max, LAST_REQUEST_TIME) => {
                 http.as_mut().graceful_shutdown();
                 let _ = timeout(REQUEST_TIME_MAX, http).await;
@@ -155,9 +157,9 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         if !is_stream {
             permit.end_request();
         } else if self.options.answers_half_closed {
-            // A client that closed its sending side right after the request still wants the stream. One that closes it
-            // from now on has left.
-            let is_half_closed = connection.reader.ended().now_or_never().is_some();
+            // With this option, hyper ignores a closed sending side, so `serve` must notice a client that leaves. But
+            // a client that has closed its side already, right after the request, still wants the stream.
+            let is_half_closed = connection.reader.discard_until_closed().now_or_never().is_some();
             if !is_half_closed {
                 connection.stream_began.notify_one();
             }
@@ -169,12 +171,14 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
 
     /// Closes the sending side, and discards the client's bytes until it closes too.
     async fn linger(&self, reader: &SharedReader, writer: &mut Writer) {
+        let after_stop = Duration::ZERO;
         tokio::select! {
-            _ = futures::future::join(writer.shutdown(), reader.ended()) => {}
-            () = wait_unless_stopping(self.stopping.clone(), Some(LINGER_TIME_MAX), Duration::ZERO) => {}
+            _ = futures::future::join(writer.shutdown(), reader.discard_until_closed()) => {}
+            () = wait_unless_stopping(self.stopping.clone(), Some(LINGER_TIME_MAX), after_stop) => {}
         }
     }
 
+    /// Serves a [`Detached`] response: runs its tunnel if it has one, and otherwise writes its events.
     async fn serve_detached(
         &self,
         mut response: Response,
@@ -220,8 +224,7 @@ async fn write_response(
 struct SharedReader(Arc<Mutex<ReadHalf<Box<dyn ByteStream>>>>);
 
 impl SharedReader {
-    /// Discards bytes until the other side has closed the connection.
-    async fn ended(&self) {
+    async fn discard_until_closed(&self) {
         let mut reader = self.clone();
         // An idle stream waits here, so begin with a single byte. `copy` allocates a large buffer.
         if reader.read(&mut [0; 1]).await.is_ok_and(|bytes| bytes > 0) {

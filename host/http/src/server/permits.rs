@@ -41,7 +41,8 @@ struct SilentConnection {
 
 #[derive(Debug, Clone, Copy)]
 enum Activity {
-    /// `key` is that in [`Table::silent`]. It is missing there once the connection has been evicted.
+    /// `key` is the connection's key in [`Table::silent`]. The table no longer has it once the connection has been
+    /// evicted.
     Silent {
         key: u64,
     },
@@ -69,8 +70,8 @@ impl ConnectionPermits {
         ConnectionPermit { permits: Arc::clone(self), evict, activity: Mutex::new(activity) }
     }
 
-    /// Evicts the connection that has been silent for the longest time, unless that time is short. Returns the backoff
-    /// before the next try.
+    /// Evicts the connection that has been silent for the longest time, if that is at least [`SILENCE_MIN`]. Returns
+    /// how long the server should wait for room before it calls this again.
     pub(super) fn evict_oldest_silent(&self) -> Duration {
         let mut table = self.table.lock();
         let Some(oldest) = table.silent.first_entry() else { return SILENCE_MIN };

@@ -44,12 +44,12 @@ pub(super) struct AcknowledgedStreams(Mutex<BTreeMap<SessionId, AcknowledgedStre
 #[derive(Debug)]
 struct AcknowledgedStream {
     secret: SessionSecret,
-    /// The newest acknowledgement. The stream has the receiver, so this is closed once the stream has ended.
+    /// The newest acknowledgement. The stream has the receiver, so the channel is closed once the stream has ended.
     up_to: watch::Sender<RequestId>,
 }
 
 impl AcknowledgedStreams {
-    /// Returns the acknowledgements for a session.
+    /// Adds the stream of a session. The receiver gets the id up to which the reader has acknowledged, 0 at first.
     pub(super) fn register(
         &self,
         session: SessionId,
@@ -78,7 +78,9 @@ impl AcknowledgedStreams {
         }
         stream.up_to.send_if_modified(|up_to| {
             let is_newer = request > *up_to;
-            *up_to = request.max(*up_to);
+            if is_newer {
+                *up_to = request;
+            }
             is_newer
         });
         true
@@ -94,6 +96,7 @@ mod tests {
     #[test]
     fn acknowledgement_needs_the_secret_and_covers_earlier_events() {
         let streams = AcknowledgedStreams::default();
+        // An event of the only session. `secret` is repeated to fill the secret, and 7 is the right one.
         let event = |secret, request| EventId {
             claim: SessionClaim {
                 session: SessionId([1; 16]),

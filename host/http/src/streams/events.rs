@@ -1,7 +1,8 @@
-//! Sends the module's requests to a session as server-sent events, and acknowledges them to the cluster.
+//! A module can send *requests* to a session, such as a job for a worker. This file passes them to the *reader*, the
+//! HTTP client, as server-sent events, and acknowledges them to the cluster.
 //!
-//! A request is acknowledged as soon as its event is sent, or with `?ack=client` when the reader says so. The stream
-//! ends with its session, when the reader loses its rights, or when this node stops.
+//! By default, a request is acknowledged as soon as its event is sent. With `?ack=client`, it is acknowledged only when
+//! the reader says so. The stream ends with its session, when the reader loses its rights, or when this node stops.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,12 +24,13 @@ use crate::routes::UNBUFFERED;
 use crate::sender::ApiClient;
 use crate::session_header::parse_claim;
 
-/// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
+/// Interval at which a silent stream gets an SSE comment, a line `:` that readers ignore. Generated clients switch to
+/// a different node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for which a stopping node keeps the connection of a session, unless its process ends first.
 const KEPT_AT_STOP: Duration = Duration::from_secs(30);
 
-/// Id of an event: `SESSION.SECRET.NUMBER`.
+/// Id of an event: `SESSION.SECRET.NUMBER`. The first two parts are the `claim`, and the last one is the `request`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EventId {
     pub(super) claim: SessionClaim,
@@ -44,19 +46,20 @@ impl EventId {
     }
 }
 
-/// The events of a session.
+/// The events of a session. `streams::open` creates this.
 pub(super) struct EventStream {
     pub(super) api: Arc<Api>,
     pub(super) client: ApiClient,
+    /// Signals a change of the list of clients, after which the reader's rights are checked again.
     pub(super) clients_changed: watch::Receiver<()>,
     pub(super) id: SessionId,
-    /// `None` if an event is acknowledged as soon as it is sent.
+    /// The id up to which the reader has acknowledged. `None` if an event is acknowledged as soon as it is sent.
     pub(super) acknowledgements: Option<watch::Receiver<RequestId>>,
     /// Requests that the reader has not acknowledged.
     pub(super) unacknowledged: VecDeque<ServerRequest>,
     /// `SESSION.SECRET.`, with which each [`EventId`] begins.
     pub(super) id_prefix: String,
-    /// The newest request that the reader had before this stream began.
+    /// The newest request that the reader had before this stream began. 0 if it had none.
     pub(super) received: RequestId,
     pub(super) requests: ServerRequests,
     /// Keeps the session connected.
@@ -66,7 +69,7 @@ pub(super) struct EventStream {
 
 impl Drop for EventStream {
     fn drop(&mut self) {
-        // Drop the receiver first: `remove_if_ended` looks for that.
+        // Drop the receiver first: `remove_if_ended` takes a closed channel as the end of the stream.
         let is_acknowledged_by_client = self.acknowledgements.take().is_some();
         if !is_acknowledged_by_client {
             return;
@@ -74,8 +77,8 @@ impl Drop for EventStream {
         let Ok(started) = self.api.started() else { return };
         started.streams.acknowledged.remove_if_ended(self.id);
         if *self.api.stopping().borrow() {
-            // The reader may be a worker. The leader assumes that a worker has died if its connection closes, but here
-            // only this node stops. So keep the connection while the worker moves to a different node.
+            // This node stops, but the reader is still alive. If the session's connection closed now, the leader would
+            // assume that the reader has died. So keep it open while the reader moves to a different node.
             let session = self.session.clone();
             self.api.driver.task(async move {
                 tokio::time::sleep(KEPT_AT_STOP).await;
@@ -86,7 +89,8 @@ impl Drop for EventStream {
 }
 
 impl EventStream {
-    /// Returns the response. With `needs_greeting`, its body begins at once, with an empty comment.
+    /// Returns the response. With `needs_greeting`, its body begins at once with an empty SSE comment, because some
+    /// proxies hold back the headers until then.
     pub(super) fn into_sse(self, needs_greeting: bool) -> Response {
         let greeting = if needs_greeting { Some(Ok(Event::default().comment(""))) } else { None };
         let events = futures::stream::iter(greeting).chain(self.into_stream());
@@ -106,12 +110,13 @@ impl EventStream {
         })
     }
 
+    /// Waits for the next request, and returns its event. Passes on the reader's acknowledgements while it waits.
     /// Returns `None` when the session ends, or when the reader has lost its rights.
     async fn next(&mut self) -> Option<Event> {
         let api = Arc::clone(&self.api);
         let StartedApi { cluster, streams, .. } = api.started().ok()?;
         while self.api.is_current(&self.client) {
-            let acknowledged = async {
+            let next_acknowledgement = async {
                 match &mut self.acknowledgements {
                     // An error means that another stream serves the session now.
                     Some(up_to) => up_to.changed().await.ok().map(|()| *up_to.borrow_and_update()),
@@ -120,14 +125,16 @@ impl EventStream {
             };
             let request = tokio::select! {
                 biased;
+                // The condition of the loop checks the reader's rights again.
                 Ok(()) = self.clients_changed.changed() => continue,
-                up_to = acknowledged => {
+                up_to = next_acknowledgement => {
                     self.acknowledge(up_to?);
                     continue;
                 }
                 request = self.requests.next() => request?,
             };
             if request.id <= self.received {
+                // The reader got this request from an earlier stream.
                 request.ack();
                 continue;
             }

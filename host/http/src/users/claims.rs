@@ -33,6 +33,7 @@ impl Provider {
         let mut validation = Validation::new(algorithm);
         validation.iss = Some(self.issuer_aliases.iter().chain([&self.issuer]).cloned().collect());
         validation.set_required_spec_claims(&["iss", "exp", "sub"]);
+        // `check_audience` does this, because the audience may be in a different claim.
         validation.validate_aud = false;
         validation.validate_nbf = true;
         validation.leeway = CLOCK_TOLERANCE_S;
@@ -71,8 +72,7 @@ impl Provider {
                 "the token has no `{audience_claim}`; `users.audience-claim` can name another claim"
             ));
         };
-        // Whatever the claim is called, it is compared as `aud` is, and never split into scopes.
-        if !has("aud", claim, audience) {
+        if !is_or_contains(claim, audience) {
             return Err(format!("`{audience_claim}` of the token does not have {audience:?}"));
         }
         Ok(())
@@ -118,7 +118,7 @@ fn satisfies(claims: &Value, rule: &str) -> bool {
     }
 }
 
-/// RFC 9068 demands `at+jwt`, but most providers send a type that names no kind.
+/// RFC 9068 demands `at+jwt`, but most providers send a generic type such as `JWT`.
 fn may_be_access_token(kind: &str) -> bool {
     let kind = kind.to_ascii_lowercase();
     let kind = kind.strip_prefix("application/").unwrap_or(&kind);
@@ -139,16 +139,23 @@ fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// Returns true if the claim `name` is `value`, or a list with `value`. OAuth writes a list of scopes as a string
-/// with spaces.
+/// Like [`is_or_contains`], but also understands scopes, which OAuth lists in one string: `"openid orders"`. `name` is
+/// the name of the claim.
 fn has(name: &str, claim: &Value, value: &str) -> bool {
+    match claim {
+        Value::String(scopes) if matches!(name, "scope" | "scp") => {
+            scopes.split(' ').any(|scope| scope == value)
+        }
+        _ => is_or_contains(claim, value),
+    }
+}
+
+/// Returns true if `claim` is `value`, or an array that contains `value`.
+fn is_or_contains(claim: &Value, value: &str) -> bool {
     match claim {
         Value::Array(items) => items.iter().any(|item| item == value),
         Value::Bool(claim) => value.parse() == Ok(*claim),
         Value::Number(claim) => claim.to_string() == value,
-        Value::String(claim) if matches!(name, "scope" | "scp") => {
-            claim.split(' ').any(|scope| scope == value)
-        }
         claim => claim == value,
     }
 }

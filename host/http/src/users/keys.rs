@@ -1,6 +1,6 @@
 //! The public keys of the login provider.
 //!
-//! A task loads them again and again: from a file, or from the URL in the provider's OpenID discovery document. It also
+//! A task loads them periodically: from a file, or from the URL in the provider's OpenID discovery document. It also
 //! loads them early if a token has an unknown key, because the provider may have rotated its keys. If an attempt fails,
 //! the old keys stay in use for [`AGE_MAX`].
 
@@ -25,13 +25,13 @@ use super::{Provider, signatures};
 use crate::outbound::{self, AnyError, Connector};
 
 const FETCH_INTERVAL: Duration = Duration::from_secs(600);
-/// Interval of reading a file, and of attempts after a failure.
+/// Replaces [`FETCH_INTERVAL`] if the keys come from a file, and after a failed attempt.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Tokens with an unknown key cause at most one fetch in this time.
 const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(60);
 /// Keys stay in use for this long if the provider is down.
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Time for both documents.
+/// Time to fetch both the discovery document and the key set.
 const FETCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time that a request waits for a fetch.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -53,21 +53,27 @@ struct KnownKeys {
     error: Option<String>,
 }
 
-/// The task ends when this is dropped.
+/// The handle of the task that loads the keys. The task ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct ProviderKeys {
     known: watch::Receiver<KnownKeys>,
-    /// The last time that a token with an unknown key has caused a fetch.
-    asked_at: watch::Sender<Option<Instant>>,
+    /// The last time that a token with an unknown key has caused a fetch. Changing it wakes the task.
+    requested_at: watch::Sender<Option<Instant>>,
     driver: Driver,
 }
 
 impl ProviderKeys {
     pub(super) fn start(provider: &Provider, metrics: &Arc<Metrics>, driver: &Driver) -> Self {
         let (sender, known) = watch::channel(KnownKeys::default());
-        let (asked_at, asking) = watch::channel(None);
-        driver.task(follow(provider.clone(), sender, asking, Arc::clone(metrics), driver.clone()));
-        Self { known, asked_at, driver: driver.clone() }
+        let (requested_at, requests) = watch::channel(None);
+        driver.task(reload_periodically(
+            provider.clone(),
+            sender,
+            requests,
+            Arc::clone(metrics),
+            driver.clone(),
+        ));
+        Self { known, requested_at, driver: driver.clone() }
     }
 
     /// Returns the cause if the node has no keys.
@@ -87,21 +93,21 @@ impl ProviderKeys {
         self.known.borrow().keys.iter().filter(fits).map(|key| key.key.clone()).collect()
     }
 
-    /// Fetches the keys again, unless a token has caused that lately. Waits a few seconds at most.
+    /// Fetches the keys again, unless a token has caused that recently. Waits a few seconds at most.
     pub(super) async fn refresh(&self) {
         let now = self.driver.now();
-        self.asked_at.send_if_modified(|at| {
+        self.requested_at.send_if_modified(|at| {
             let is_due = at.is_none_or(|at| now >= at + UNKNOWN_KEY_INTERVAL);
             if is_due {
                 *at = Some(now);
             }
             is_due
         });
-        // Wait for an attempt that began after the last request, even if a different token has made that request.
-        let asked_at = *self.asked_at.borrow();
+        // Wait for an attempt that began at or after `requested_at`, even if a different token has set that time.
+        let requested_at = *self.requested_at.borrow();
         let mut known = self.known.clone();
         let fetched =
-            async { known.wait_for(|known| known.attempted_at >= asked_at).await.is_ok() };
+            async { known.wait_for(|known| known.attempted_at >= requested_at).await.is_ok() };
         let _ = tokio::time::timeout(WAIT_TIME_MAX, fetched).await;
     }
 }
@@ -109,6 +115,7 @@ impl ProviderKeys {
 /// The outcome of an attempt, as it is logged. Only changes are logged.
 #[derive(PartialEq, Eq)]
 struct Report {
+    /// Number of keys in use.
     keys: usize,
     error: Option<String>,
 }
@@ -125,18 +132,20 @@ impl Report {
     }
 }
 
-/// The task that keeps `known` up to date. `asking` changes when a token has an unknown key.
-async fn follow(
+/// The task that keeps `known` up to date. `requests` changes when a token has an unknown key.
+async fn reload_periodically(
     provider: Provider,
     known: watch::Sender<KnownKeys>,
-    mut asking: watch::Receiver<Option<Instant>>,
+    mut requests: watch::Receiver<Option<Instant>>,
     metrics: Arc<Metrics>,
     driver: Driver,
 ) {
+    // The start of the last successful attempt.
     let mut loaded_at = driver.now();
     let mut last_report: Option<Report> = None;
     loop {
-        asking.mark_unchanged();
+        // This attempt serves all requests so far.
+        requests.mark_unchanged();
         let began = driver.now();
         let loaded = load(&provider, &driver).await;
         let error = match &loaded {
@@ -147,13 +156,14 @@ async fn follow(
         if loaded.is_ok() {
             loaded_at = began;
         }
+        let are_keys_too_old = began > loaded_at + AGE_MAX;
         known.send_modify(|known| {
             known.attempted_at = Some(began);
             known.error.clone_from(&error);
             match loaded {
                 // An empty set counts too, because a provider can withdraw all its keys.
                 Ok(keys) => known.keys = keys,
-                Err(_) if began > loaded_at + AGE_MAX => known.keys.clear(),
+                Err(_) if are_keys_too_old => known.keys.clear(),
                 Err(_) => {}
             }
         });
@@ -173,12 +183,13 @@ async fn follow(
             if has_failed || provider.key_file.is_some() { SHORT_INTERVAL } else { FETCH_INTERVAL };
         tokio::select! {
             // An error means that the `ProviderKeys` were dropped.
-            asked = asking.changed() => if asked.is_err() { return },
+            changed = requests.changed() => if changed.is_err() { return },
             () = driver.sleep(interval) => {}
         }
     }
 }
 
+/// Reads the keys from the configured file, or else fetches them from the provider.
 async fn load(provider: &Provider, driver: &Driver) -> Result<Vec<Key>, String> {
     if let Some(file) = provider.key_file.clone() {
         let read = move || read_file(&file).map_err(|error| format!("{}: {error}", file.display()));
@@ -190,6 +201,7 @@ async fn load(provider: &Provider, driver: &Driver) -> Result<Vec<Key>, String> 
     fetched.await.map_err(|_| format!("no answer in {FETCH_TIME_MAX:?}"))?
 }
 
+/// Fetches the discovery document of the provider, and then the key set that it names.
 async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
     struct Discovery {
@@ -197,13 +209,13 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
         jwks_uri: String,
     }
     // Only a provider on this machine may name a URL without TLS.
-    let is_local = is_on_loopback(&parse_url(issuer, true)?);
-    let get = async |url: &str| {
+    let is_local = is_on_loopback(&parse_issuer(issuer)?);
+    let download = async |url: &str| {
         let parsed = parse_url(url, is_local)?;
         get(connector, parsed).await.map_err(|error| format!("{url}: {error}"))
     };
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-    let discovery: Discovery = serde_json::from_slice(&get(&url).await?)
+    let discovery: Discovery = serde_json::from_slice(&download(&url).await?)
         .map_err(|error| format!("{url} is not a discovery document: {error}"))?;
     if discovery.issuer != issuer {
         return Err(format!(
@@ -212,7 +224,7 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
         ));
     }
     let url = &discovery.jwks_uri;
-    parse(&get(url).await?).map_err(|error| format!("{url}: {error}"))
+    parse_key_set(&download(url).await?).map_err(|error| format!("{url}: {error}"))
 }
 
 async fn get(connector: &Connector, url: Uri) -> Result<Bytes, AnyError> {
@@ -234,7 +246,12 @@ pub fn check_issuer(issuer: &str) -> Result<(), String> {
     if issuer.contains(['?', '#', '@']) {
         return Err(format!("{issuer:?} has more than a host, a port and a path"));
     }
-    parse_url(issuer, true).map(drop)
+    parse_issuer(issuer).map(drop)
+}
+
+/// The operator has configured the issuer, so it may be on this host, without TLS.
+fn parse_issuer(issuer: &str) -> Result<Uri, String> {
+    parse_url(issuer, true)
 }
 
 /// Accepts `https`. With `allows_loopback`, also `http` on this host.
@@ -271,11 +288,11 @@ fn read_file(file: &Path) -> Result<Vec<Key>, String> {
         .map_err(|error| error.to_string())?;
     let text = quorate_protocol::text::decode(&bytes)
         .map_err(|problem| format!("the file is {problem}"))?;
-    parse(text.as_bytes())
+    parse_key_set(text.as_bytes())
 }
 
 /// Reads a JWK set. Leaves out the keys of other algorithms and purposes.
-fn parse(json: &[u8]) -> Result<Vec<Key>, String> {
+fn parse_key_set(json: &[u8]) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
     struct KeySet {
         keys: Vec<Value>,
@@ -350,14 +367,14 @@ mod tests {
             {"kty":"oct","k":"AQAB"},
             {"kty":"future"},
             7]}"#;
-        let ids: Vec<_> = parse(set).unwrap().into_iter().map(|key| key.id).collect();
+        let ids: Vec<_> = parse_key_set(set).unwrap().into_iter().map(|key| key.id).collect();
         assert_eq!(ids, [Some("good".to_owned())]);
     }
 
     #[test]
     fn private_key_is_refused() {
         let set = br#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB","d":"AQAB"}]}"#;
-        assert!(parse(set).unwrap_err().contains("private key"));
-        assert!(parse(b"-----BEGIN PRIVATE KEY-----").unwrap_err().contains("PEM"));
+        assert!(parse_key_set(set).unwrap_err().contains("private key"));
+        assert!(parse_key_set(b"-----BEGIN PRIVATE KEY-----").unwrap_err().contains("PEM"));
     }
 }

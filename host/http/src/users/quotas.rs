@@ -1,4 +1,6 @@
 //! Limits what one user, and what all users together, can ask of this node.
+//!
+//! A *user* is a person with a token of the login provider. *Clients*, the service's own programs, have no such quotas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +18,27 @@ use super::User;
 use crate::limits::ApiLimits;
 use crate::problem::Problem;
 
-/// A user may send the commands of this time at once.
+/// A user may send the commands of this much time at once: 20 of them, at a rate of 20 per second.
 const BURST: Duration = Duration::from_secs(1);
-/// Bytes of a stored response that count as another command. Otherwise one user could take the room for responses.
+/// This many bytes of a response count as one more command. The cluster stores responses for retries, and one user
+/// must not fill that storage.
 const BYTES_PER_COMMAND: u64 = 1 << 10;
-/// Further queries of a user wait. Otherwise one user's slow queries could take all threads of the leader.
+/// Queries of one user at a time. Further ones wait. Otherwise one user's slow queries could take all threads
+/// of the leader.
 const RUNNING_QUERIES_MAX: usize = 2;
+/// A table with fewer users is not searched for idle ones.
+const SWEEP_USERS_MIN: usize = 64;
 
 /// Limits of one user on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserLimits {
     /// At least 1.
     pub commands_per_second: u32,
+    /// Maximum number of running requests.
     pub requests: usize,
+    /// Maximum number of streams with live queries.
     pub streams: usize,
+    /// Maximum size of a request's body.
     pub body_bytes: usize,
 }
 
@@ -39,7 +48,7 @@ impl Default for UserLimits {
     }
 }
 
-/// Something that a user holds for a time.
+/// Something that a user holds for a time. Also the index into the arrays of counts below.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Use {
     Request,
@@ -59,19 +68,30 @@ pub(crate) struct Quotas {
 #[derive(Debug, Default)]
 struct Table {
     users: BTreeMap<Arc<str>, Usage>,
+    /// The requests and streams that all users hold together.
     totals: [usize; 2],
-    /// Idle users are removed when the table has this many.
+    /// Idle users are removed when the table has this many users.
     sweep_at: usize,
 }
 
 #[derive(Debug)]
 struct Usage {
-    /// By [`Use`].
+    /// The requests and streams that the user holds.
     held: [usize; 2],
-    /// The user has sent the commands that are allowed up to this time.
+    /// The time up to which the user has spent the allowance of commands. Each command moves it forward by
+    /// `1 / commands_per_second` seconds. A command that would move it more than [`BURST`] into the future is refused.
     commands_until: Instant,
+    /// Has [`RUNNING_QUERIES_MAX`] permits.
     queries: Arc<Semaphore>,
+    /// The memory and CPU time that the user's live queries have used.
     live_share: Share,
+}
+
+impl Usage {
+    /// Returns true if a new record would limit the user in the same way, so that this one can be removed.
+    fn is_idle(&self, now: Instant) -> bool {
+        self.held == [0; 2] && self.commands_until <= now && !self.live_share.has_debt(now)
+    }
 }
 
 /// A request or stream counts until this is dropped.
@@ -89,24 +109,26 @@ impl Quotas {
         metrics: &Arc<Metrics>,
         driver: &Driver,
     ) -> Self {
+        // Users may take half of the node's requests, and seven eighths of its streams.
         let totals_max = [api.calls.div_ceil(2), api.streams - api.streams / 8];
         let metrics = Arc::clone(metrics);
         let driver = driver.clone();
         Self { limits, totals_max, table: Mutex::default(), metrics, driver }
     }
 
+    /// Counts a request or a stream. Fails if this user, or all users together, are at their limit.
     pub(crate) fn take(self: &Arc<Self>, user: &User, kind: Use) -> Result<UserPermit, Problem> {
         let (limit, what) = match kind {
             Use::Request => (self.limits.requests, "running requests"),
             Use::Stream => (self.limits.streams, "live streams"),
         };
         let mut table = self.table.lock();
-        let has_room = table.totals[kind as usize] < self.totals_max[kind as usize];
+        let node_has_room = table.totals[kind as usize] < self.totals_max[kind as usize];
         let held = &mut table.usage(user, self.driver.now()).held[kind as usize];
         if *held >= limit {
             return Err(self.too_many(&format!("a user may have {limit} {what}")));
         }
-        if !has_room {
+        if !node_has_room {
             let status = StatusCode::SERVICE_UNAVAILABLE;
             let title = "the node has too many users";
             return Err(self.refuse(
@@ -121,6 +143,7 @@ impl Quotas {
         Ok(UserPermit { quotas: Arc::clone(self), user: Arc::clone(&user.id), kind })
     }
 
+    /// Counts a command. Fails if it exceeds the user's rate.
     pub(crate) fn count_command(&self, user: &User) -> Result<(), Problem> {
         let now = self.driver.now();
         let rate = self.limits.commands_per_second;
@@ -134,7 +157,7 @@ impl Quotas {
         Ok(())
     }
 
-    /// Counts the response to a command, which the cluster stores.
+    /// Counts the size of a response as further commands ([`BYTES_PER_COMMAND`]), up to the largest stored size.
     pub(crate) fn count_response(&self, user: &User, bytes: usize) {
         let now = self.driver.now();
         let rate = self.limits.commands_per_second;
@@ -150,7 +173,7 @@ impl Quotas {
         queries.acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    /// Returns the share that all live streams of the user have together.
+    /// Returns the budget of memory and CPU time that all live streams of the user share.
     pub(crate) fn live_share(&self, user: &User) -> Share {
         self.table.lock().usage(user, self.driver.now()).live_share.clone()
     }
@@ -160,7 +183,7 @@ impl Quotas {
         self.refuse(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", title, detail)
     }
 
-    /// Logs nothing, because users could fill the log.
+    /// Counts a refusal in the metrics, and returns its error. Logs nothing, because users could fill the log.
     fn refuse(
         &self,
         status: StatusCode,
@@ -174,12 +197,11 @@ impl Quotas {
 }
 
 impl Table {
+    /// Returns the record of a user, and creates it if needed. Removes idle users whenever the table has doubled.
     fn usage(&mut self, user: &User, now: Instant) -> &mut Usage {
         if self.users.len() >= self.sweep_at {
-            self.users.retain(|_, usage| {
-                usage.held != [0; 2] || usage.commands_until > now || usage.live_share.has_debt(now)
-            });
-            self.sweep_at = 64 + 2 * self.users.len();
+            self.users.retain(|_, usage| !usage.is_idle(now));
+            self.sweep_at = SWEEP_USERS_MIN + 2 * self.users.len();
         }
         self.users.entry(Arc::clone(&user.id)).or_insert_with(|| Usage {
             held: [0; 2],
@@ -206,6 +228,7 @@ mod tests {
 
     use super::*;
 
+    /// A node with room for 40 calls and 16 streams. So all users together get 20 requests and 14 streams.
     fn quotas() -> Arc<Quotas> {
         let api = ApiLimits { calls: 40, ..ApiLimits::new(16) };
         Arc::new(Quotas::new(
@@ -229,6 +252,7 @@ mod tests {
         assert_eq!(admitted("ann"), 5);
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(admitted("ann"), 20);
+        // A response of 15 KiB counts as 15 of the 20 commands.
         quotas.count_response(&user("cem"), 15 << 10);
         assert_eq!(admitted("cem"), 5);
     }

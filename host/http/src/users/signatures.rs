@@ -1,7 +1,7 @@
 //! The algorithms with which a token may be signed.
 //!
-//! The crate `jsonwebtoken` leaves the cryptography to a `CryptoProvider`. Those that it ships would add a second
-//! library for cryptography to the node, so this file implements one with `ring`.
+//! The crate `jsonwebtoken` leaves the cryptography to a `CryptoProvider`. Its built-in providers would add a second
+//! cryptography library to the node, so this file implements a provider with `ring`.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;

@@ -5,7 +5,7 @@ use quorate_core::access::{AccessChange, RevokedKey, Rights};
 use super::change::{AccessRefusal, KEYS_MAX, NAMES_MAX};
 use super::*;
 
-/// The number of the cluster key.
+/// The number of the cluster key, the CURVE key that all nodes share.
 const CLUSTER: usize = 999_999;
 
 fn bytes(number: usize) -> [u8; 32] {
@@ -59,6 +59,7 @@ fn list_decides_about_its_names_and_keys() {
 
 #[test]
 fn certificate_of_a_former_holder_does_not_count() {
+    // `old` names only its holder. `tied` also names key 5.
     let old = Certificate::new("alice", &["alice.admin".to_owned()]);
     let tied = Certificate::new("alice", &[certified_key(&bytes(5)), "alice.admin".to_owned()]);
     // Each case has an admitted key, and says whether `old` and `tied` belong to its holder.
@@ -75,6 +76,7 @@ fn certificate_of_a_former_holder_does_not_count() {
             "{listed:?}"
         );
     }
+    // A key of the file `clients`, after a different key of the same name was revoked.
     let second_line = key("alice", 5, Rights::FileCommandQuery);
     let revoked = ["alice".to_owned()].into();
     assert_eq!(
@@ -110,6 +112,7 @@ fn harmful_changes_are_refused() {
 
 #[test]
 fn full_list_can_still_revoke() {
+    // `count` clients with the names `c0`, `c1` and so on, and the keys from 100 on.
     let names = |count: usize| (0..count).map(|n| client(&format!("c{n}"), 100 + n)).collect();
     let empty = AccessList::default();
     assert_eq!(check(&empty, names(NAMES_MAX + 1), vec![], false), Err(AccessRefusal::Names));

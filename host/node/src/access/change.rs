@@ -1,4 +1,7 @@
 //! Checks a change of the replicated list of clients before the leader proposes it.
+//!
+//! The list has the public keys of clients and operators, by name. Each node also has a local file `clients`, which the
+//! list overrides ([`admitted`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +9,7 @@ use quorate_core::access::{AccessChange, AccessList, ClientKey};
 
 use super::{Certificate, admitted, revoked_names};
 
+/// Maximum number of clients and operators in the list.
 pub(super) const NAMES_MAX: usize = 1000;
 /// A client needs a second key while it rotates to a new one.
 pub const KEYS_PER_NAME_MAX: usize = 2;
@@ -18,7 +22,7 @@ pub(crate) struct ProposedChange<'a> {
     /// The operator allows a new key for a name whose keys were all revoked.
     pub(crate) reuses_name: bool,
     /// The operator who must still be able to change the cluster afterwards. Other operators do not count, because a
-    /// node cannot know whether anybody still has their secret keys.
+    /// node cannot know whether anybody still has their secret keys. `None` skips this check.
     pub(crate) must_keep_access: Option<&'a Certificate>,
 }
 
@@ -79,7 +83,10 @@ impl ProposedChange<'_> {
         Ok(())
     }
 
-    /// A key can drop out without being revoked: a name that enters the list hides its lines in the file.
+    /// Fails if a key would stop working although the change does not revoke it.
+    ///
+    /// For example, the file has a key for `shop`, and the change adds a different key for `shop` to the list. The list
+    /// overrides the file for this name, so the old key would no longer be admitted.
     fn check_no_key_is_lost(
         &self,
         admitted_before: &[ClientKey],
@@ -112,7 +119,7 @@ impl ProposedChange<'_> {
     }
 }
 
-/// The reason why the list may not change in this way.
+/// The reason why the list may not change in this way. Each string is the name of a client or an operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AccessRefusal {
     #[error("the key for {0} is in the list already, or was revoked")]

@@ -2,7 +2,8 @@
 //!
 //! In a secure cluster, the sender has a certificate with a DNS name `NAME.ROLE`, such as `alice.viewer`. The role says
 //! which paths are open. A certificate cannot be revoked, so its holder must also be in the list of clients, and never
-//! gets more rights than the list gives. Without encryption, everybody may do everything.
+//! gets more rights than the list gives. That list combines the node's file `clients` with a replicated list.
+//! Without encryption, everybody may do everything.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", compat::VIEW_PATH];
 /// A node answers for these paths even before it has the replicated list of clients.
 const STATUS_PATHS: [&str; 4] = ["/livez", "/metrics", "/readyz", "/v1/status"];
 
+/// The hint for an operator whose role does not allow a request.
 const USE_FULL_OPERATOR: &str = "use the identity of an operator without --viewer or --backup";
 
 /// The sender of a request.
@@ -56,6 +58,7 @@ const ROLE_SUFFIXES: [(&str, Role); 3] =
 impl Operator {
     /// Returns the operator of a connection without encryption, who may do everything.
     pub(super) fn unauthenticated(remote: SocketAddr) -> Self {
+        // The audit log shows `-` as the name.
         let certificate = Certificate::new("-", &[]);
         Self { certificate, role: Some(Role::Admin), remote, access: None }
     }
@@ -87,7 +90,8 @@ impl Operator {
         self.has_listed_key(|_| true)
     }
 
-    /// Returns true if the list of clients has a key of this operator that meets `condition`.
+    /// Returns true if the list of clients has a key of this operator that meets `condition`. Always true without
+    /// encryption.
     fn has_listed_key(&self, condition: fn(&ClientKey) -> bool) -> bool {
         let Some(access) = &self.access else {
             return true;
@@ -98,6 +102,7 @@ impl Operator {
         access.clients.values().any(|client| is_own(client) && condition(client))
     }
 
+    /// Fails unless the operator is in the list of clients, and has a role that allows the request.
     fn check(&self, request: &Request) -> Result<(), HttpError> {
         let name = &self.certificate.name;
         // Until the node has the replicated list, it knows only its file. The list may revoke an operator of the file,
@@ -118,6 +123,11 @@ impl Operator {
         if !self.is_listed() {
             return Err(self.not_listed());
         }
+        self.check_role(role, request)
+    }
+
+    fn check_role(&self, role: Role, request: &Request) -> Result<(), HttpError> {
+        let name = &self.certificate.name;
         let message = match role {
             Role::Backup if is_for_backup(request) => return Ok(()),
             Role::Backup => format!("{name} may only make backups"),
@@ -139,6 +149,7 @@ impl Operator {
     fn not_listed(&self) -> HttpError {
         let name = &self.certificate.name;
         let message = format!("{name} is not in the list of clients and operators");
+        // Version 0 is the replicated list before its first change.
         let is_list_empty =
             self.access.as_ref().is_some_and(|access| access.borrow().version == Some(0));
         if is_list_empty {
@@ -171,7 +182,7 @@ async fn run_if_allowed(operator: &Operator, request: Request, next: Next) -> Re
     }
     let is_read = !is_change(&request);
     let response = next.run(request).await;
-    // A long poll may outlast the operator's rights.
+    // A read may take long, as a long poll does. Withhold its result if the operator was revoked meanwhile.
     if is_read && !operator.is_listed() {
         let message = format!("{} was revoked meanwhile", operator.certificate.name);
         return forbidden(message).into_response();

@@ -25,6 +25,7 @@ use crate::identity::{CurveAccess, CurveKeys, NodeIdentity};
 use crate::modules::ModuleLog;
 use quorate_core::access::{AccessList, ClientKey, Rights};
 
+/// A client port without connections.
 #[derive(Debug)]
 struct NoClients;
 
@@ -46,8 +47,9 @@ async fn serve(router: Router) -> HttpServer {
 /// Starts the API of a node that has not opened its files yet.
 async fn starting_node() -> HttpServer {
     let driver = Driver::node().unwrap();
+    let node_id = 1;
     let state = AdminState::new(
-        1,
+        node_id,
         &Config::default(),
         Metrics::new(),
         Arc::default(),
@@ -86,6 +88,7 @@ async fn post(server: &HttpServer, path: &str, body: &str) -> (String, String) {
     exchange(server, &format!("{head}Content-Length: {length}\r\n\r\n{body}")).await
 }
 
+/// Returns the error code in the body of a response.
 fn code(body: &str) -> String {
     serde_json::from_str::<ApiError>(body).unwrap().error.code
 }
@@ -143,6 +146,7 @@ async fn bad_requests_are_refused_in_json() {
     }
 }
 
+/// A backup process reports on each copy and verification of an archive. Here, `problem` only identifies the report.
 #[tokio::test]
 async fn status_has_the_newest_report_of_each_archive_and_kind() {
     let server = starting_node().await;
@@ -172,14 +176,14 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
     assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
     assert_eq!(reports().await, ["2", "3", "4"]);
-    // The node limits the number of reports, and the length of their strings.
+    // The node keeps 16 reports, and cuts their strings to 500 characters.
     for archive in 0..20 {
         send("copy", &format!("/{archive}"), &"ä".repeat(600)).await;
     }
     assert_eq!(reports().await, vec!["ä".repeat(500); 16]);
 }
 
-/// A page in an operator's browser can send requests to any address. Its owner can also make a name
+/// A page in an operator's browser can send requests to any address. The page's owner can also make a name
 /// resolve to the address of a node (DNS rebinding).
 #[tokio::test]
 async fn a_web_page_neither_reads_nor_changes_anything() {
@@ -210,7 +214,7 @@ async fn a_web_page_neither_reads_nor_changes_anything() {
     }
 }
 
-/// A node that has applied 8 entries, of which two have changed the hash.
+/// A node that has applied 8 entries. Entries 5 and 7 have changed the state hash, to bytes equal to their index.
 fn hashes() -> Arc<ApplyStatus> {
     let apply_status = Arc::new(ApplyStatus::default());
     apply_status.add_hash(5, [5; 32]);
@@ -269,6 +273,7 @@ async fn new_connection_at_the_limit_ends_the_oldest_idle_one() {
         idle.push(stream);
     }
     assert_eq!(get(&server, "/livez").await.1, "ok\n");
+    // The oldest connection was closed for that request. The newest one still works.
     idle[0].read_to_end(&mut Vec::new()).await.unwrap();
     let request = "GET /livez HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
     let mut newest = idle.pop().unwrap();
@@ -289,7 +294,7 @@ async fn shutdown_frees_the_address() {
     assert!(TcpStream::connect(address).await.is_err());
 }
 
-/// The log of a test.
+/// Collects the log output of a test.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -310,22 +315,16 @@ impl Log {
     }
 }
 
-#[tokio::test]
-async fn operators_have_the_rights_of_their_certificate() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
-    // With only one subscriber, another test that reaches a log line first would disable it for all threads.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _logging = tracing::subscriber::set_default(subscriber.finish());
+/// Returns a certificate that `issuer` has issued for `names`, and whose holder trusts `trusted`.
+fn certificate(trusted: &Authority, issuer: &Authority, names: &[&str]) -> Tls {
+    let (_, certificates, key) = issuer.with(&issuer.issue(names));
+    let (authorities, ..) = trusted.with(&trusted.issue(&[]));
+    Tls::new(authorities, certificates, key).unwrap()
+}
 
-    let (authority, foreign) = (Authority::new(), Authority::new());
-    let tls = |by: &Authority, names: &[&str]| {
-        let (_, certificates, key) = by.with(&by.issue(names));
-        let (authorities, ..) = authority.with(&authority.issue(&[]));
-        Tls::new(authorities, certificates, key).unwrap()
-    };
-    let router = Router::new().fallback(async || r#"{"index":"7"}"#);
+/// Returns the identity of node 1, with its list of clients. Only alice has a key that may send commands. The name
+/// `removed` has no key at all.
+fn node_identity(authority: &Authority) -> NodeIdentity {
     let client = |name: &str| {
         let rights = if name == "alice" { Rights::FileCommandQuery } else { Rights::FileQuery };
         let key = *SecretKey::generate().public_key().as_bytes();
@@ -334,14 +333,30 @@ async fn operators_have_the_rights_of_their_certificate() {
     let clients = ["alice", "bob", "carol", "vault"].map(client).into();
     let files = CurveKeys { cluster_keys: Vec::new(), clients };
     let curve = CurveAccess::new(&files, Some(&AccessList::default()));
-    let identity = NodeIdentity {
+    NodeIdentity {
         errors: Vec::new(),
-        tls: watch::channel(tls(&authority, &[ANY_NODE, "node-1"])).1,
+        tls: watch::channel(certificate(authority, authority, &[ANY_NODE, "node-1"])).1,
         curve: watch::channel(Arc::new(curve)).1,
         files: watch::channel(Arc::new(files)).1,
         list: watch::Sender::new(None),
         is_file_only: false,
-    };
+    }
+}
+
+/// The certificate of an operator names `NAME.ROLE`, as in `bob.viewer`. The list of clients must have the name too.
+#[tokio::test]
+async fn operators_have_the_rights_of_their_certificate() {
+    let log = Log::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
+    // While there is only one subscriber, `tracing` caches for each log line whether the first thread to reach it wants
+    // it. That may be the thread of another test, which wants none. A second subscriber prevents this.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+
+    let (authority, foreign) = (Authority::new(), Authority::new());
+    let router = Router::new().fallback(async || r#"{"index":"7"}"#);
+    let identity = node_identity(&authority);
     let address = "127.0.0.1:0".parse().unwrap();
     let driver = Driver::node().unwrap();
     let server = super::serve(address, "node", router, Some(identity), driver);
@@ -373,14 +388,14 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("vault.backup", "GET", "/v1/data", forbidden),
         ("vault.backup", "POST", "/v1/modules", forbidden),
         ("removed.backup", "GET", "/v1/status", forbidden),
-        // The list of clients takes the right away that the certificate gives.
+        // Carol's certificate says `admin`, but the list of clients lets her only query.
         ("carol.admin", "GET", "/v1/status", ok),
         ("carol.admin", "POST", "/v1/modules", forbidden),
         ("carol.admin", "GET", "/v1/log?from=1", forbidden),
         ("node-2", "GET", "/v1/status", forbidden),
         ("removed.admin", "GET", "/v1/status", forbidden),
     ] {
-        let stream = connect(tls(&authority, &[name])).await.unwrap();
+        let stream = connect(certificate(&authority, &authority, &[name])).await.unwrap();
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
         let (status, body) = exchange_over(stream, &request).await;
@@ -404,10 +419,11 @@ async fn operators_have_the_rights_of_their_certificate() {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
+    // One audit line for each request above that changes something, or reads the data or the log.
     assert_eq!(text.lines().count(), 14, "{text}");
 
     // Strangers do not reach the API.
-    let mut stream = connect(tls(&foreign, &["eve.admin"])).await.unwrap();
+    let mut stream = connect(certificate(&authority, &foreign, &["eve.admin"])).await.unwrap();
     assert!(stream.read_u8().await.is_err());
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();

@@ -21,10 +21,11 @@ pub(super) struct AuditLine {
     remote: SocketAddr,
     method: Method,
     path: String,
-    /// `ok`, the code of an error, or `no-answer`.
+    /// `ok`, an error code or HTTP status, or `no-answer` if the request ended before its response.
     result: String,
     /// The log entry that made the change.
     index: Option<String>,
+    /// No line is written, because the request [is noise](AuditLine::is_noise).
     is_suppressed: bool,
 }
 
@@ -66,7 +67,7 @@ impl AuditLine {
 
     /// Returns true for a request without an effect, whose lines could flood the log.
     fn is_noise(&self, status: StatusCode) -> bool {
-        // Strangers can send such requests to `listen.health`.
+        // Anybody can send such requests to the port `listen.health`, which needs no certificate.
         let has_no_route =
             [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED].contains(&status);
         // A backup asks every few seconds, even if there are no new entries.

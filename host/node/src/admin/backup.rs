@@ -1,5 +1,6 @@
 //! `/v1/backup`: receives the reports of `quorate backup`, and keeps the newest ones for the status of this node.
 //!
+//! A report says how a copy to an *archive*, or a verification of that archive, has ended.
 //! The reports are only in memory. So a data directory that is restored cannot bring an outdated report with it.
 
 use axum::http::StatusCode;
@@ -14,6 +15,7 @@ use super::state::Admin;
 pub(super) const PATH: &str = "/v1/backup";
 /// Both kinds of reports for eight archives.
 const REPORTS_MAX: usize = 16;
+/// Maximum length of `left_out`, the list of checks that a verification has skipped.
 const LEFT_OUT_PARTS_MAX: usize = 16;
 /// Longer strings in a report are truncated.
 const TEXT_CHARS_MAX: usize = 500;
@@ -29,6 +31,8 @@ struct KeptReport {
 }
 
 impl BackupReports {
+    /// Replaces the report of the same archive and kind, unless that would hide a problem. Drops the oldest report if
+    /// there are too many.
     fn add(&self, report: BackupReport, now: Instant) {
         let mut reports = self.0.lock();
         let previous = reports.iter().position(|kept| {
@@ -55,7 +59,8 @@ impl BackupReports {
     }
 }
 
-/// A verification that checks less than the previous one does not show that the problem of that one is gone.
+/// Returns true if the previous verification found a problem, and the new one has skipped a check that the previous one
+/// made. The new report then does not prove that the problem is gone.
 fn would_hide_problem(new: &BackupReport, previous: &BackupReport) -> bool {
     let checks_less = new.left_out.iter().any(|part| !previous.left_out.contains(part));
     previous.problem.is_some() && checks_less

@@ -27,6 +27,7 @@ pub(super) async fn show(admin: Admin, Params(params): Params<Freshness>) -> Rep
     Ok(Json(access_info(identity, group, &stored)))
 }
 
+/// Adds and revokes keys. Checks the change against the newest list, proposes it, and returns the new list.
 pub(super) async fn change(
     admin: Admin,
     Extension(operator): Extension<Operator>,
@@ -36,20 +37,21 @@ pub(super) async fn change(
     let group = admin.group()?;
     let files = identity.files();
     let mut change = parse_change(&request, &operator.certificate().name)?;
+    // The list records the cluster key, the CURVE key that all nodes share.
     if let Some(newest_key) = files.cluster_keys.first() {
         change.cluster_key = *newest_key.public_key().as_bytes();
     }
 
-    // The checks below need the newest list, which only a confirmed leader has.
-    if group.apply_status().consistency_checks().forbids_serving()
-        || group.consensus().read_index().await.is_err()
-    {
+    // The checks below need the newest list. Only a leader that a majority has just confirmed is sure to have it.
+    let data_may_differ = group.apply_status().consistency_checks().forbids_serving();
+    if data_may_differ || group.consensus().read_index().await.is_err() {
         return Err(group.consensus().not_leader().into());
     }
     let before = read_list(group).await?.list;
     let after = before.clone().after(&change).ok_or_else(superseded)?;
     check_not_revoked_yet(&change, &before)?;
-    // With `file-only`, the operator may be repairing a list that locks everybody out.
+    // Operators must not lock themselves out. Skip this check with `security.file-only`: the node then ignores the
+    // list, and the operator may be repairing a list that already locks everybody out.
     let must_keep_access = if identity.is_file_only { None } else { Some(operator.certificate()) };
     let proposed =
         ProposedChange { change: &change, reuses_name: request.reuse_name, must_keep_access };
@@ -74,7 +76,7 @@ fn check_not_revoked_yet(change: &AccessChange, list: &AccessList) -> Result<(),
 
 impl RaftGroup {
     /// Proposes a change of the list of clients, without checking it. Returns the index of its entry. Not
-    /// cancel-safe: the list may change all the same.
+    /// cancel-safe: the list may still change.
     pub async fn change_access(&self, change: AccessChange) -> Result<u64, HttpError> {
         let added: Vec<_> = change.add.iter().map(|client| client.name.clone()).collect();
         let revoked: Vec<_> = change.revoke.iter().map(|key| key.name.clone()).collect();
@@ -83,7 +85,7 @@ impl RaftGroup {
             return Err(self.level_missing(operation.level()).await);
         }
         // The proposal goes through the gateway for two reasons. The gateway must know about revocations. It also gives
-        // the entry its time, by which a restore finds it.
+        // the entry a timestamp, which a point-in-time restore needs.
         match self.gateway().propose(operation).await {
             Ok(Proposed { index, result: OperationResult::Done }) => {
                 tracing::info!(index, ?added, ?revoked, "the list of clients has changed");
@@ -122,6 +124,7 @@ fn require_identity(admin: &AdminState) -> Result<&NodeIdentity, HttpError> {
     })
 }
 
+/// The error for a change that was made for an older version of the list.
 fn superseded() -> HttpError {
     HttpError::conflict(ErrorCode::AccessSuperseded, "the list of clients has changed meanwhile")
         .hint("read the list again")

@@ -11,7 +11,7 @@ use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params, page_limit};
 use super::state::{Admin, AdminState};
 
-/// The exact size of a collection would need a scan of all its keys.
+/// The keys of a collection (a map or table of the module) are counted only up to this number, to avoid a full scan.
 const COUNTED_KEYS_MAX: u64 = 1000;
 
 pub(super) async fn collections(

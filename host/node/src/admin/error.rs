@@ -24,7 +24,8 @@ impl HttpError {
         Self::with_code(status, code.as_str(), message)
     }
 
-    /// An error of a module has its own code, which can be the name of an admission rule.
+    /// For a failed upload, check or activation of a module. Such an error brings its own code, and needs no
+    /// [`ErrorCode`].
     pub(super) fn of_module(status: StatusCode, error: &crate::modules::Error) -> Self {
         Self::with_code(status, error.code(), error)
     }
@@ -53,6 +54,7 @@ impl HttpError {
             .hint("try again")
     }
 
+    /// Adds advice for the operator.
     pub(super) fn hint(mut self, hint: &str) -> Self {
         self.body.hint = Some(hint.to_owned());
         self

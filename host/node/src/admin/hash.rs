@@ -22,8 +22,9 @@ pub fn hash_router(apply_status: Arc<ApplyStatus>, driver: Driver) -> Router {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct HashParams {
-    /// The newest applied entry if absent.
+    /// Defaults to the newest applied entry.
     index: Option<u64>,
+    /// Time to wait until this node has applied the entry.
     #[serde(default)]
     wait_ms: u64,
 }

@@ -1,4 +1,4 @@
-//! `/v1/limits`: shows and changes the replicated limits.
+//! `/v1/limits`: shows and changes the replicated limits, such as `sessions-max`, which are the same on all nodes.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -35,16 +35,17 @@ pub(super) async fn set(
 
 impl RaftGroup {
     /// Sets limits and returns all of them. Changes run one at a time, each on top of the one
-    /// before, so that none undoes another. Not cancel-safe: the limits may be set all the same.
+    /// before, so that none undoes another. Not cancel-safe: the limits may still be set.
     pub async fn set_limits(&self, changes: LimitChanges) -> Result<LimitsInfo, HttpError> {
-        let _turn = self.setting_limits.lock().await;
-        if self.apply_status().consistency_checks().forbids_serving()
-            || self.consensus().read_index().await.is_err()
-        {
+        let _guard = self.setting_limits.lock().await;
+        // Only a confirmed leader whose data agrees with the majority is sure to have the current limits.
+        let data_may_differ = self.apply_status().consistency_checks().forbids_serving();
+        if data_may_differ || self.consensus().read_index().await.is_err() {
             return Err(self.consensus().not_leader().into());
         }
         let view = self.state().view();
         let mut limits = self.node.driver.blocking(move || query::limits(&*view)).await?;
+        // Release 0.1.0 allowed more memory than an instance can get. Lower such a value before the limits are checked.
         limits.module.memory_bytes_max = compat::usable_memory(limits.module.memory_bytes_max);
         for (name, value) in &changes.set {
             limits.set(name, *value)?;
@@ -63,6 +64,7 @@ impl RaftGroup {
                 tracing::info!(index = applied.index, ?limits, "the limits have changed");
                 Ok(LimitsInfo::new(applied.index, &limits))
             }
+            // Applying new limits checks the active module against them.
             Some(OperationResult::NotActivated(why)) => {
                 let why = why.explain("the module");
                 let message = format!("the active module does not meet these limits: {why}");

@@ -1,4 +1,5 @@
-//! `/v1/log` and `/v1/archive`: committed entries for a backup, and the directory of this node's own archive.
+//! `/v1/log` and `/v1/archive`: committed entries for a backup, and the directory of the backup archive that this
+//! process keeps, if any.
 
 use std::io;
 
@@ -18,8 +19,10 @@ use crate::raft_group::RaftGroup;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LogParams {
+    /// Index of the first entry to return.
     from: u64,
-    /// A restored cluster has other entries at the same indexes, and may have the same addresses.
+    /// The expected cluster id, in hexadecimal. A restored cluster has different entries at the same indexes, and may
+    /// have the same addresses.
     cluster: Option<String>,
 }
 
@@ -51,7 +54,8 @@ pub(super) async fn log(
     }
 }
 
-/// Reads entries that the node has applied, and that are therefore committed.
+/// Reads entries from index `from` on, until they fill one segment of an archive. Returns only entries that the node
+/// has applied, and that are therefore committed.
 ///
 /// # Errors
 /// If the log cannot be read.
@@ -59,19 +63,23 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let failed = |error: io::Error| Fault::new(error.to_string());
     let log = group.log();
     let apply_status = group.apply_status();
+    // The index of the last entry that may be returned.
     let last = *apply_status.applied().borrow();
+    // The term and index of the entry that the data has applied last.
     let applied = match group.state().applied() {
         Some(applied) if from <= last => applied,
         _ => {
             // Only a healthy leader knows that no later entry is committed.
-            let leads = group.gateway().is_serving() && group.health().leader.is_some();
-            return Ok(if leads && from == last + 1 { LogPart::End } else { LogPart::NotApplied });
+            let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
+            let is_at_end = is_healthy_leader && from == last + 1;
+            return Ok(if is_at_end { LogPart::End } else { LogPart::NotApplied });
         }
     };
-    // After the install of a snapshot, and until the purge, the log may have entries that never committed.
-    // If it has the applied entry, all before it are committed too (Raft's log matching).
-    let newest = log.read_piece(applied.index..applied.index + 1).await.map_err(failed)?;
-    if newest.first().is_none_or(|entry| entry.position != applied) {
+    // A node that has just installed a snapshot still has its old log, until the purge. That log may have entries that
+    // were never committed. So check that the log has the entry that the data has applied last. If it does, all
+    // entries before that one are committed too (Raft's log matching).
+    let in_log = log.read_piece(applied.index..applied.index + 1).await.map_err(failed)?;
+    if in_log.first().is_none_or(|entry| entry.position != applied) {
         return Ok(LogPart::Purged);
     }
     let mut entries = Vec::new();
@@ -83,6 +91,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
             break;
         }
         for entry in piece {
+            // A replay must leave out the operations that `quorate repair skip` has made this node skip.
             let skips = group.node.skips.of_entry(next, &entry.content)?;
             bytes += entry.encoded_bytes();
             next += 1;

@@ -5,6 +5,8 @@
 //!
 //! A new node gets into the plan in one of two ways. It is *invited*, and joins with a token. Or it takes a *seat*, a
 //! stable position such as "pod 2", whose node gets a new id with each new data directory.
+//!
+//! `/v1/form` starts a new cluster. `/v1/drain` keeps this node from leading, for example before maintenance.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,7 @@ use crate::tasks::formation::Obstacle;
 use crate::tasks::leadership::wait_for_successors;
 use crate::tasks::members::{LAG_MAX, Members, NOBODY, seats};
 
-/// Largest number of nodes in a plan.
+/// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
@@ -78,31 +80,33 @@ impl Members {
     pub async fn list(&self) -> Result<Vec<MemberStatus>, HttpError> {
         let plan = self.plan().await?;
         let membership = self.node.consensus.membership();
-        let seen = self.seen(&plan, &membership);
+        let leader_view = self.seen(&plan, &membership);
         let nodes: BTreeSet<NodeId> =
             plan.members.keys().chain(membership.members.keys()).copied().collect();
         let mut list = Vec::new();
         for id in nodes {
             let has_joined = membership.members.contains_key(&id);
-            let note = seen.note(id);
+            // Says how the node differs from the plan, for example that it has not joined yet, or is leaving.
+            let deviation = leader_view.note(id);
             list.push(MemberStatus {
                 id,
                 voter: membership.voters.contains(id),
-                answers: seen.answering.contains(&id),
-                behind: if has_joined { seen.behind.get(&id).copied() } else { None },
-                state: note.as_ref().map(|note| note.state.clone()),
-                note: note.map(|note| note.text),
+                answers: leader_view.answering.contains(&id),
+                behind: if has_joined { leader_view.behind.get(&id).copied() } else { None },
+                state: deviation.as_ref().map(|note| note.state.clone()),
+                note: deviation.map(|note| note.text),
             });
         }
         Ok(list)
     }
 
-    /// Reserves an id for a new node, and generates a token with which the node can join.
+    /// Reserves an id for a new node, and generates a token with which the node can join. If `replaces` names
+    /// a member, that member leaves once the new node can vote.
     pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
         let secret: [u8; 16] = self.node.driver.random();
         let members = self.newest_addresses();
         let addresses = members.iter().filter_map(|member| member.raft.parse().ok()).collect();
-        // The id of the node is known only once the plan has changed.
+        // 0 is a placeholder: the id of the node is known only once the plan has changed.
         let mut token = JoinToken { node: 0, secret, members: addresses };
         let join_until_us = self.invitation_expiry_us();
         let plan = self
@@ -127,6 +131,7 @@ impl Members {
                 Ok(())
             })
             .await?;
+        // The change above has used the last id.
         token.node = plan.next_node - 1;
         Ok(Invitation {
             node_id: token.node,
@@ -142,11 +147,14 @@ impl Members {
             .retain(|node, planned| planned.replaces != replaced || joined.contains_key(node));
     }
 
-    /// Returns the next unused id that belongs to no seat in use. Every id maps to a seat, and an invited node must not
-    /// be mistaken for the node of such a seat.
+    /// Returns the id for an invited node.
+    ///
+    /// Every id belongs to a seat: 2, 1002 and 2002 all belong to seat 2. So skip the ids of seats that are in use, or
+    /// the invited node would be mistaken for the next node of such a seat.
     fn next_id_outside_seats(&self, plan: &MembershipPlan) -> NodeId {
         let settings = &self.node.settings;
         let mut seats_in_use: BTreeSet<u64> = plan.members.keys().copied().map(seat_of).collect();
+        // In a cluster with seats, the configured peers are seats too, even while they have no node.
         if settings.seat.is_some() {
             seats_in_use.extend(settings.peers.keys().copied().map(seat_of));
         }
@@ -185,6 +193,7 @@ impl Members {
                 Ok(())
             })
             .await?;
+        // The reserved id is the seat's highest one.
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
         let node_id = node_id.expect("the plan has the reservation");
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
@@ -196,26 +205,33 @@ impl Members {
             if plan.members.remove(&node).is_none() {
                 return Err(unknown_node(node));
             }
-            let membership = self.node.consensus.membership();
-            let seen = self.seen(plan, &membership);
-            let mut remaining_voters = membership.voters.newest();
-            remaining_voters.retain(|voter| plan.members.contains_key(voter));
-            let silent: Vec<NodeId> =
-                remaining_voters.difference(&seen.answering).copied().collect();
-            let answering = remaining_voters.len() - silent.len();
-            let keeps_majority = answering > remaining_voters.len() / 2;
-            if membership.voters.contains(node) && !keeps_majority {
-                return Err(majority_lost(node, answering, &silent));
-            }
-            Ok(())
+            self.check_majority_without(node, plan)
         })
         .await?;
+        Ok(())
+    }
+
+    /// Fails if `node` is a voter, and no majority of the voters that remain in `plan` answers.
+    fn check_majority_without(&self, node: NodeId, plan: &MembershipPlan) -> Result<(), HttpError> {
+        let membership = self.node.consensus.membership();
+        let leader_view = self.seen(plan, &membership);
+        // During a joint consensus there are two sets of voters. Use the one that will stay.
+        let mut remaining_voters = membership.voters.newest();
+        remaining_voters.retain(|voter| plan.members.contains_key(voter));
+        let silent: Vec<NodeId> =
+            remaining_voters.difference(&leader_view.answering).copied().collect();
+        let answering = remaining_voters.len() - silent.len();
+        let keeps_majority = answering > remaining_voters.len() / 2;
+        if membership.voters.contains(node) && !keeps_majority {
+            return Err(majority_lost(node, answering, &silent));
+        }
         Ok(())
     }
 
     /// Makes a voter the leader.
     pub async fn make_leader(&self, node: NodeId) -> Result<(), HttpError> {
         let consensus = &self.node.consensus;
+        // Confirm that this node leads.
         consensus.read_index().await.map_err(|_| consensus.not_leader())?;
         if node == self.node.id() {
             return Ok(());
@@ -234,9 +250,9 @@ impl Members {
             return refuse("is drained: `quorate cluster drain --off` ends that");
         }
         let successor = BTreeSet::from([node]);
-        if status.missing_entries(node) > LAG_MAX
-            || wait_for_successors(&self.node, &successor).await.is_empty()
-        {
+        let is_far_behind = status.missing_entries(node) > LAG_MAX;
+        // A node that is only a little behind gets a moment to catch up.
+        if is_far_behind || wait_for_successors(&self.node, &successor).await.is_empty() {
             return refuse("lacks too many log entries: try again when it has copied them");
         }
         self.transfer_to(&successor).await.map_err(|problem| {
@@ -256,11 +272,12 @@ impl Members {
         self.is_drained.send_replace(is_drained);
     }
 
-    /// Returns the newest plan.
+    /// Returns the newest plan. Fails on a follower, and in a new or restored cluster that has no plan of its own yet.
     async fn plan(&self) -> Result<MembershipPlan, HttpError> {
         let consensus = &self.node.consensus;
         consensus.read_index().await.map_err(|_| consensus.not_leader())?;
         let plan = query::membership_plan(&*self.node.state.view())?;
+        // Restored data still has the plan of the old cluster.
         plan.filter(|plan| plan.cluster == self.node.local_node.cluster()).ok_or_else(|| {
             let message = "the cluster has just begun, or some nodes run an older release";
             HttpError::unavailable(ErrorCode::Busy, message)
@@ -294,6 +311,7 @@ impl Members {
     }
 }
 
+/// Fails if the plan has no room for one more node.
 fn check_room(plan: &MembershipPlan) -> Result<(), HttpError> {
     if plan.members.len() < NODES_MAX {
         return Ok(());

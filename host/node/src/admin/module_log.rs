@@ -13,17 +13,19 @@ use super::request::{Params, page_limit, wait_time};
 use super::state::Admin;
 use crate::modules::{LogLine, LogSelection};
 
-/// Most log lines in one response.
+/// Maximum number of log lines in one response.
 const LINES_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct LogParams {
-    /// Number of the last line that the client has.
+    /// Number of the last line that the client has. With 0, the client gets the newest lines.
     #[serde(default)]
     after: u64,
+    /// Leaves out earlier lines. In microseconds since the Unix epoch.
     #[serde(default)]
     since_us: u64,
+    /// Only the lines of the module with this hash.
     module: Option<String>,
     /// Time to wait if there is no line yet.
     #[serde(default)]
@@ -31,6 +33,7 @@ pub(super) struct LogParams {
     limit: Option<usize>,
 }
 
+/// Returns the lines that match. If there are none, waits for one until `wait-ms` is over.
 pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Reply<ModuleLines> {
     let limit = page_limit(params.limit, LINES_MAX)?;
     let mut newest_number = admin.module_log.newest();
@@ -57,10 +60,11 @@ pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Rep
             }
         }
         let last_returned = lines.last().map_or(0, |last| last.number);
-        let next = if lines.len() == limit {
+        let is_page_full = lines.len() == limit;
+        let next = if is_page_full {
             last_returned
         } else {
-            // The next request need not search the lines again that this one has filtered out.
+            // No further line matches. So the next request can skip all lines that this one has searched.
             searched_up_to.max(last_returned).max(selection.after)
         };
         let lines = lines.into_iter().map(log_line).collect();

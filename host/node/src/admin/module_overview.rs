@@ -27,7 +27,7 @@ pub(super) async fn show(admin: Admin) -> Reply<ModuleOverview> {
     Ok(Json(admin.driver.blocking(read).await?))
 }
 
-/// Blocks.
+/// Reads from the disk, so call it on a blocking thread.
 fn read_overview(
     applied_index: u64,
     view: &Arc<dyn StateView>,
@@ -42,6 +42,7 @@ fn read_overview(
         activations.iter().map(|(_, activation)| (activation.hash, &activation.manifest)).collect();
     let kept = stored.iter().map(|(hash, record)| {
         let manifest = manifests.get(hash);
+        // A module is uploaded in chunks, of which `present` have arrived.
         let readiness = if record.present < record.total {
             KeptReadiness::Incomplete
         } else if manager.loader().is_ready(*hash) {
@@ -83,7 +84,7 @@ fn read_overview(
 
 fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMigration {
     let hash = migration.next.hash;
-    // The check has counted only the steps that lead forward.
+    // The expected number of steps comes from the trial before the activation, which does not cover undoing.
     let is_forward = migration.phase == MigrationPhase::Forward;
     ModuleMigration {
         hash: hash.to_string(),
@@ -93,6 +94,7 @@ fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMig
     }
 }
 
+/// `index` is the log entry of the activation. `kept` says whether the cluster still stores the module's code.
 fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleActivation {
     let activation_kind = match activation.kind {
         ActivationKind::Install => ActivationKindInfo::Install,

@@ -33,7 +33,8 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo> {
     let group = admin.group()?;
     let _permit = upload_permit(&admin)?;
-    let code = module_bytes(group, body, 0).await?;
+    let argument_bytes = 0;
+    let code = module_bytes(group, body, argument_bytes).await?;
     let uploaded = group.modules().upload(code).await?;
     Ok(Json(UploadedModuleInfo {
         hash: uploaded.hash.to_string(),
@@ -50,7 +51,7 @@ pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo
 pub(super) struct DryRunParams {
     #[serde(default)]
     mode: Mode,
-    /// Length of the argument, which follows the module in the body.
+    /// Length of the argument for the module's `init` or `migrate`. The argument follows the module in the body.
     #[serde(default)]
     argument_bytes: usize,
     /// Time for the check of the data.
@@ -86,6 +87,7 @@ pub(super) struct CheckParams {
     data: Option<bool>,
 }
 
+/// Reports whether activating a stored module would break clients or lose data. Changes nothing.
 pub(super) async fn check(
     admin: Admin,
     Path(hash): Path<String>,
@@ -93,9 +95,9 @@ pub(super) async fn check(
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Reply<CheckReport> {
     let request = activation_request(&hash, &options)?;
-    let skips_data = params.data == Some(false) || options.skip_data_check;
+    let checks_data = params.data.unwrap_or(true) && !options.skip_data_check;
     let modules = admin.group()?.modules();
-    Ok(Json(modules.check(&request, !skips_data, &options.accept).await?))
+    Ok(Json(modules.check(&request, checks_data, &options.accept).await?))
 }
 
 fn activation_request(
@@ -111,6 +113,8 @@ fn activation_request(
         hash: module_hash(hash)?,
         mode: options.mode,
         expected: options.expected.as_deref().map(module_hash).transpose()?,
+        // By default, all nodes must have compiled the module. With `force`, a majority is enough. With both `force`
+        // and `wait_on`, a majority is enough only if no other node is still compiling when `wait` is over.
         quorum: match (options.force, options.wait_on) {
             (true, false) => Quorum::Majority,
             (true, true) => Quorum::MajorityOnceCompiled,

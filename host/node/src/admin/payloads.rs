@@ -1,4 +1,6 @@
 //! `/v1/payloads/convert`: converts payloads to JSON and back. The active module does the work.
+//!
+//! A *payload* is a command, query or reply in the module's own encoding. The admin API carries it in hexadecimal.
 
 use std::sync::Arc;
 
@@ -50,7 +52,7 @@ pub(super) async fn convert(
     Ok(Json(converted))
 }
 
-/// A valid request.
+/// A valid request. `index` is the log entry that the payload comes from, so that the module of that time decodes it.
 #[derive(Debug)]
 enum Conversion {
     FromJson { kind: PayloadKind, json: String },
@@ -78,7 +80,7 @@ impl TryFrom<ConversionRequest> for Conversion {
 
 /// Returns the converter, and a view of the state in which the newest module is active.
 async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), HttpError> {
-    // Clients wait for a module in the same way while the node starts.
+    // A starting node reports that it has no module, because clients already know to wait after that error.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
     group.apply_status().wait_for_activation().await;
     Ok((group.converter().clone(), group.state().view()))
@@ -139,7 +141,7 @@ mod tests {
         assert_eq!(invalid.err().as_deref(), Some("view-refused"));
     }
 
-    /// `null` is a query of the counter, and the answer of many modules.
+    /// `null` is a query of the built-in module `counter`, and the answer of many modules.
     #[test]
     fn null_is_a_payload() {
         let request = conversion(r#"{"kind":"query","json":null}"#);

@@ -81,7 +81,8 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     };
     let status = admin.status();
 
-    // The health verdict has one problem. It fails the first of these two checks unless the node has a leader.
+    // The node's health names at most one problem. If the node has no leader, the check `leader` reports this problem.
+    // Otherwise the check `new_clients` reports it.
     let problem = status.health.as_ref().and_then(|health| health.problem.as_deref());
     let mut leader_failure = None;
     let mut new_clients_failure = None;
@@ -108,7 +109,7 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     ]
 }
 
-/// Tries a ReadIndex.
+/// Tries a ReadIndex, and returns the reason if it fails.
 async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option<&'static str> {
     const UNCONFIRMED: &str = "no majority confirms the leader";
     const BEHIND: &str = "the node has not caught up with a leader that a majority confirms";
@@ -120,6 +121,7 @@ async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option
     let followers_can_ask =
         query::levels(&*group.state().view()).is_ok_and(|current| current.core >= levels::SEATS);
     if !is_leader && !followers_can_ask {
+        // The check is impossible, and counts as passed.
         return None;
     }
     match group.catch_up().await {

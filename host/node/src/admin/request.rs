@@ -1,4 +1,4 @@
-//! Reads the parameters and bodies of requests. Mistakes become an [`HttpError`] in JSON.
+//! Reads the parameters and bodies of requests. An invalid one becomes an [`HttpError`] in JSON.
 
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     }
 }
 
+/// The parameter `?stale=true` of the requests that read data.
 #[derive(Deserialize)]
 pub(super) struct Freshness {
     /// Accepts the data that the node has, without asking a majority.
@@ -48,7 +49,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// Checks the `limit` of a request for a page.
+/// Checks the `limit` of a request for a page. The default is `max`.
 pub(super) fn page_limit(limit: Option<usize>, max: usize) -> Result<usize, HttpError> {
     let limit = Some(limit.unwrap_or(max)).filter(|limit| (1..=max).contains(limit));
     limit.ok_or_else(|| HttpError::invalid(format!("limit must be between 1 and {max}")))

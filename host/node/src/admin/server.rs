@@ -22,7 +22,7 @@ use super::request::BODY_BYTES_MAX;
 use crate::identity::NodeIdentity;
 
 pub(super) const CONNECTIONS_MAX: usize = 64;
-/// Paths for monitoring and load balancers, which may know a node by any name.
+/// Paths that accept any `Host` header, because monitoring and load balancers may know a node by any name.
 const OPEN_PATHS: [&str; 3] = ["/livez", "/metrics", "/readyz"];
 
 /// Serves `router` on `address`. Operators reach this node by its IP address, or as `own_name`. With
@@ -45,6 +45,7 @@ pub async fn serve(
     let options = ServerOptions {
         name: "admin",
         connections_max: CONNECTIONS_MAX,
+        // No extra connections are accepted only to be refused.
         surplus_max: 0,
         connections_per_address: 16,
         answers_half_closed: false,
@@ -61,7 +62,7 @@ pub async fn serve(
     HttpServer::start(address, router, options, OperatorHandshake(identity), driver).await
 }
 
-/// Finds out which operator has connected.
+/// Finds out which operator has connected. Holds `None` if the node runs without encryption.
 #[derive(Clone)]
 struct OperatorHandshake(Option<NodeIdentity>);
 
@@ -82,7 +83,8 @@ impl Handshake for OperatorHandshake {
     }
 }
 
-/// Keeps web pages away from the admin API. One could deploy a module.
+/// Refuses requests from web pages, which could otherwise deploy a module through an operator's browser. The check of
+/// `Host` stops DNS rebinding.
 async fn refuse_pages(State(own_name): State<Arc<str>>, request: Request, next: Next) -> Response {
     let forbidden = |code, message: &dyn std::fmt::Display| {
         HttpError::new(StatusCode::FORBIDDEN, code, message)

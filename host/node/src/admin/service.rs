@@ -1,4 +1,5 @@
-//! `/v1/service`: shows the place of this cluster in its service, and the messages to other clusters that are stuck.
+//! `/v1/service`: shows the *place* of this cluster, such as partition 2 of 4 of the service `bank`, and the messages
+//! to other clusters that are stuck.
 //!
 //! A module can send messages to other services. They wait in its outbox until a relay process delivers them. For each
 //! receiving partition, the SDK keeps one record, a *pair*. The node reads these records itself
@@ -51,9 +52,10 @@ fn service_info(state: &dyn StateView, now_us: u64) -> Result<ServiceInfo, Fault
     let pairs = read_pairs(state)?;
     let mut stuck_pairs: Vec<_> = pairs.iter().filter_map(|pair| pair.problem(now_us)).collect();
     let has_waiting_messages = pairs.iter().any(|pair| pair.waiting > 0);
-    let has_findings = has_waiting_messages || !stuck_pairs.is_empty();
-    if has_findings && !active_module_has_outbox(state)? {
-        // No relay can update the records of an earlier module, so only their waiting messages still matter.
+    let may_have_problem = has_waiting_messages || !stuck_pairs.is_empty();
+    if may_have_problem && !active_module_has_outbox(state)? {
+        // An earlier module has left these pairs behind, and the active one has no outbox. So no relay can update them
+        // any more, and their problems are out of date. Report only that the waiting messages cannot be delivered.
         stuck_pairs.clear();
         if has_waiting_messages {
             stuck_pairs.push(STRANDED.to_owned());
@@ -108,6 +110,7 @@ mod tests {
 
     #[test]
     fn pair_is_stuck_if_it_has_stopped_or_a_message_is_old() {
+        // `waiting` messages, the oldest from `since` in microseconds. The time now is 100 s.
         let problem = |waiting, since, stopped: Option<&str>| {
             let service = "billing".to_owned();
             let stopped = stopped.map(str::to_owned);

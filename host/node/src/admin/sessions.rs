@@ -1,4 +1,4 @@
-//! `/v1/sessions`: lists, shows and closes sessions. Neither a secret nor its hash leaves the node.
+//! `/v1/sessions`: lists, shows and closes sessions. Neither a session's secret nor its hash leaves the node.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +20,14 @@ use super::request::{Params, page_limit};
 use super::state::Admin;
 use crate::raft_group::RaftGroup;
 
-/// A page ends once its sessions have this many bytes: capabilities can be long.
+/// A page ends once its sessions have this many bytes. Their capabilities, the names and values that clients attach to
+/// them, can be long.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageParams {
+    /// Id of the last session on the previous page.
     after: Option<String>,
     limit: Option<usize>,
 }
@@ -83,7 +85,7 @@ impl RaftGroup {
         Ok(session_info(id, profile, progress, live.unwrap_or_default().pop()))
     }
 
-    /// Closes a session and returns once it has ended. Not cancel-safe: it may end all the same.
+    /// Closes a session and returns once it has ended. Not cancel-safe: the session may still end.
     pub async fn close_session(&self, id: SessionId) -> Result<(), HttpError> {
         let closed = self.gateway().close_session(id).await;
         closed.map_err(|refused| match refused {
@@ -112,6 +114,8 @@ fn no_session(id: SessionId) -> HttpError {
         .hint("`quorate session list` shows the sessions")
 }
 
+/// `profile` and `progress` are replicated: the fixed and the changing facts of a session. `live` describes its
+/// connection, which only the leader knows.
 fn session_info(
     id: SessionId,
     profile: SessionProfile,

@@ -1,7 +1,9 @@
 //! `/v1/snapshots`: exports a snapshot of this node's state, chunk by chunk.
 //!
-//! Exported snapshots are separate from those that nodes send each other. Operators save them to
-//! files, which tests can start from.
+//! Exported snapshots are separate from those that nodes send each other. Operators and backups
+//! download them: `begin` starts one, `show` tells when it is written, `chunk` reads it, and `end` deletes it.
+//!
+//! The last three call `admin.group()` only for its error: a node that is starting or has failed serves no snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
 use super::state::Admin;
 
-/// Each snapshot is a file as large as the state.
+/// Maximum number of exported snapshots at a time. Each is a file as large as the state.
 const SNAPSHOTS_MAX: usize = 2;
 /// A snapshot is deleted after this time without requests. The store deletes it after an hour in
 /// any case.
@@ -50,6 +52,7 @@ pub(super) async fn chunk(
     let number = number.map_err(|_| HttpError::invalid("the chunk is not a number"))?;
     admin.group()?;
     let chunk = admin.snapshots.chunk(&id, number).await?;
+    // The download counts as complete with its last chunk.
     if admin.snapshots.show(&id)?.chunks == Some(number + 1) {
         admin.metrics.snapshots_exported.inc();
     }
@@ -67,9 +70,10 @@ pub(super) async fn end(admin: Admin, Path(id): Path<String>) -> Result<StatusCo
 pub(super) struct ExportedSnapshots {
     node: u64,
     driver: Driver,
+    /// By the id of the snapshot.
     exports: Arc<Mutex<BTreeMap<String, SnapshotExport>>>,
-    /// A permit is held until the file is deleted. A snapshot that is ended early may still be
-    /// being written.
+    /// One permit for each snapshot file. Counting `exports` is not enough: after an early `end`, the
+    /// file may still be being written.
     permits: Arc<Semaphore>,
 }
 
@@ -77,9 +81,10 @@ pub(super) struct ExportedSnapshots {
 struct SnapshotExport {
     snapshot: StateSnapshot,
     content: Content,
+    /// The time of the last request for this snapshot.
     requested_at: Instant,
-    /// Tells [`ExportTask::run`], by being dropped, that the export was removed.
-    _ended: oneshot::Sender<()>,
+    /// Dropping this sender tells [`ExportTask::run`] that the export was removed.
+    _removal_signal: oneshot::Sender<()>,
 }
 
 #[derive(Debug)]
@@ -108,15 +113,16 @@ impl ExportedSnapshots {
                 .hint("try again")
         })?;
         let id = snapshot.id().to_owned();
-        let (ended, removed) = oneshot::channel();
+        let (removal_signal, removed) = oneshot::channel();
         let export = SnapshotExport {
             snapshot: snapshot.clone(),
             content: Content::Writing,
             requested_at: self.driver.now(),
-            _ended: ended,
+            _removal_signal: removal_signal,
         };
         self.lock().insert(id.clone(), export);
         let task = ExportTask { owner: self.clone(), id: id.clone(), removed, _permit: permit };
+        // Dropping the handle leaves the task running.
         drop(self.driver.task(task.run(snapshot)));
         self.show(&id)
     }
@@ -162,7 +168,7 @@ impl ExportedSnapshots {
         Ok(())
     }
 
-    /// Calls `read` with an export, whose idle time starts again.
+    /// Calls `read` with an export, and resets its idle time.
     fn with_export<T>(
         &self,
         id: &str,
@@ -179,7 +185,7 @@ impl ExportedSnapshots {
     }
 }
 
-/// Writes one snapshot and removes its export when it ends.
+/// Writes one snapshot and waits until it is ended or idle. Dropping the task removes the export.
 struct ExportTask {
     owner: ExportedSnapshots,
     id: String,
@@ -189,6 +195,7 @@ struct ExportTask {
 
 impl ExportTask {
     async fn run(mut self, snapshot: StateSnapshot) {
+        // Opening writes the file, which can take long. So the idle time starts afterwards.
         let opened = snapshot.open().await;
         if let Some(export) = self.owner.lock().get_mut(&self.id) {
             export.requested_at = self.owner.driver.now();
@@ -209,12 +216,13 @@ impl ExportTask {
     fn idle_left(&self) -> Option<Duration> {
         let exports = self.owner.lock();
         let export = exports.get(&self.id)?;
+        // The store may have deleted the file. A failed export stays, so that its reader gets the error.
         let is_ready = matches!(export.content, Content::Ready(_));
         if is_ready && export.snapshot.is_gone() {
             return None;
         }
         let idle = self.owner.driver.now().saturating_duration_since(export.requested_at);
-        Some(IDLE_MAX.saturating_sub(idle)).filter(|left| !left.is_zero())
+        if idle < IDLE_MAX { Some(IDLE_MAX - idle) } else { None }
     }
 }
 

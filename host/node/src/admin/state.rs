@@ -22,9 +22,9 @@ use crate::identity::NodeIdentity;
 use crate::modules::ModuleLog;
 use crate::raft_group::RaftGroup;
 
-/// Modules that are received or worked on at the same time. Each is in memory as a whole.
+/// Maximum number of concurrent uploads and dry runs. Each holds a whole module in memory.
 const UPLOADS_MAX: usize = 2;
-/// Longest interval between two scrapes for which a failed node waits. Prometheus has 1 min by default.
+/// A failed node waits at most this long for a last scrape of its metrics. Prometheus's default interval is 1 min.
 const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
 
 /// The first argument of a handler.
@@ -34,6 +34,7 @@ pub(super) type Admin = State<Arc<AdminState>>;
 /// can follow a long start.
 #[derive(Debug)]
 pub(crate) struct AdminState {
+    /// Id of this node.
     pub(super) node: u64,
     pub(super) name: String,
     pub(super) cluster_name: String,
@@ -44,14 +45,17 @@ pub(crate) struct AdminState {
     pub(super) module_log: ModuleLog,
     pub(super) snapshots: ExportedSnapshots,
     pub(super) backup_reports: BackupReports,
+    /// Has [`UPLOADS_MAX`] permits.
     pub(super) uploads: Semaphore,
     /// Counts client connections.
     pub(super) client_socket: Arc<dyn ClientSocket>,
+    /// The certificates and keys of this node. `None` without encryption.
     pub(super) identity: Option<NodeIdentity>,
-    /// Directory of the archive that this process keeps.
+    /// Directory of the backup archive that this process keeps, if any.
     pub(crate) archive: OnceLock<String>,
-    /// Weak, because the HTTP API keeps the data open.
+    /// Weak, because a strong reference to the HTTP API would keep the node's data files open.
     pub(crate) http: OnceLock<Weak<Api>>,
+    /// Notified at each request for `/metrics`.
     scraped: Notify,
     /// Set once the node has started.
     group: OnceLock<Arc<RaftGroup>>,
@@ -109,8 +113,10 @@ impl AdminState {
         self.scraped.notify_waiters();
     }
 
-    /// Waits for the next scrape, if the data of this node differs from that of a majority. The node exits
-    /// then and never starts again, so no later scrape could see the counter.
+    /// Gives monitoring a last chance to see the metric `state_hash_mismatch`.
+    ///
+    /// A node whose data differs from that of a majority exits, and never starts again. On such a node, this waits for
+    /// the next request for `/metrics`. On any other node, it returns at once.
     pub(crate) async fn show_mismatch_to_monitoring(&self) {
         if self.metrics.state_hash_mismatch.get() > 0 {
             tokio::select! {

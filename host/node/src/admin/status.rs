@@ -64,7 +64,8 @@ impl AdminState {
         status
     }
 
-    /// Returns the newest version of the list of clients that this node both uses and has on disk.
+    /// Returns the newest version of the list of clients that this node both uses and has on disk. Returns `None` if
+    /// the node does not follow the replicated list, or does not have it yet.
     fn access_version(&self) -> Option<u64> {
         let identity = self.identity.as_ref()?;
         if identity.is_file_only {
@@ -91,6 +92,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
         RaftRole::Leader => Role::Leader,
         RaftRole::Follower => Role::Follower,
         RaftRole::Candidate => Role::Candidate,
+        // Raft calls a node a learner even before it belongs to a cluster.
         RaftRole::Learner if raft.voters.is_empty() => Role::Stopped,
         RaftRole::Learner => Role::Learner,
         RaftRole::Stopped => Role::Stopped,
@@ -122,6 +124,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     }
 }
 
+/// Returns the result of the last comparison of this node's data with that of the others, if there was one.
 fn consistency_check(apply_status: &ApplyStatus) -> Option<ConsistencyCheckStatus> {
     let outcome = apply_status.consistency_checks().status();
     let (index, outcome) = match *outcome.borrow() {

@@ -1,4 +1,4 @@
-//! `/v1/tunnel`: connects an operator who can reach only this node to a port of another member, as `--via` needs.
+//! `/v1/tunnel`: connects an operator who can reach only this node to a port of another member, for the CLI's `--via`.
 //!
 //! This node only copies bytes. So the operator and the member authenticate each other as on a direct connection.
 

@@ -1,3 +1,5 @@
+//! Loads configurations from temporary files and variables, and checks the values or the error messages.
+
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::fs;
@@ -22,11 +24,12 @@ fn load_text(text: &[u8], variables: &[(&str, &str)]) -> Result<Loaded, String> 
         .and_then(|overrides| load(&Layers { file: Some(path.clone()), overrides }));
     // Loading creates no files.
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
-    let shown = format!("{}/", directory.path().display());
-    loaded.map_err(|error| error.to_string().replace(&shown, ""))
+    // Remove the temporary directory from the message, so that it is the same in every run.
+    let prefix = format!("{}/", directory.path().display());
+    loaded.map_err(|error| error.to_string().replace(&prefix, ""))
 }
 
-/// A title, a file, and variables with their values.
+/// A configuration that must be refused: a title, the text of the file, and environment variables with their values.
 type Refused<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
 /// Returns the error message of each configuration.
@@ -49,9 +52,23 @@ fn default_file_documents_every_key_with_its_default() {
         assert!(DEFAULT_TOML.contains(&line), "{} is not in default.toml", setting.key);
         assert!(matches!(setting.origin, Origin::File(_)), "{setting:?}");
     }
-    let optional = ["id", "name", "memory", "leader-proxy", "advertise-raft", "join"];
-    let more = ["advertise-client", "advertise-admin", "health", "http", "identity"];
-    for optional in optional.into_iter().chain(more).chain(["issuer", "audience", "keys"]) {
+    // Keys without a default are commented out.
+    for optional in [
+        "id",
+        "name",
+        "memory",
+        "leader-proxy",
+        "advertise-raft",
+        "join",
+        "advertise-client",
+        "advertise-admin",
+        "health",
+        "http",
+        "identity",
+        "issuer",
+        "audience",
+        "keys",
+    ] {
         assert!(DEFAULT_TOML.contains(&format!("\n# {optional} = ")), "{optional}");
     }
 }
@@ -73,7 +90,6 @@ fn empty_file_has_the_defaults() {
     assert_eq!(load_text(b"", &[]).unwrap().config, Config::default());
 }
 
-// FAULTS 100: files that cannot be parsed.
 #[test]
 fn malformed_files_are_refused_with_line_and_caret() {
     golden!(refusals(&[
@@ -99,7 +115,7 @@ fn malformed_files_are_refused_with_line_and_caret() {
     ]));
 }
 
-// FAULTS 100: values that are out of bounds or contradict each other.
+/// Also covers values that are out of bounds.
 #[test]
 fn contradictions_are_refused_with_line_and_caret() {
     golden!(refusals(&[
@@ -140,7 +156,6 @@ fn contradictions_are_refused_with_line_and_caret() {
     ]));
 }
 
-// FAULTS 100: environment variables.
 #[test]
 fn bad_variables_are_refused_by_name() {
     let file = "[raft]\nelection-timeout = \"1s..2s\"\n";
@@ -238,17 +253,20 @@ fn insecure_allows_what_others_reach() {
 #[test]
 fn an_identity_allows_what_others_reach() {
     let text = "[listen]\nraft = \"tcp://192.0.2.1:7401\"\n[security]\nidentity = \"keys\"\n";
+    // A path in the file is relative to the file's directory. A path in a variable stays as it is.
     let identity = load_text(text.as_bytes(), &[]).unwrap().config.security.identity.unwrap();
     assert!(identity.is_absolute() && identity.ends_with("keys"), "{identity:?}");
     let variable = [("QUORATE_SECURITY__IDENTITY", "keys")];
     let config = load_text(text.as_bytes(), &variable).unwrap().config;
     assert_eq!(config.security.identity, Some(PathBuf::from("keys")));
+    // The health port may be reachable even without an identity.
     let health = b"[listen]\nhealth = \"0.0.0.0:7403\"\n";
     assert!(load_text(health, &[]).is_ok());
 }
 
 #[test]
 fn a_node_that_joins_needs_neither_id_nor_peers() {
+    // A token has the id of the new node, a secret, and the addresses of members.
     let token = "4-000102030405060708090a0b0c0d0e0f@10.0.0.1:7401,node-2.example:7401";
     let joining = format!("[cluster]\njoin = \"{token}\"\n");
     let config = load_text(joining.as_bytes(), &[]).unwrap().config;
@@ -257,17 +275,19 @@ fn a_node_that_joins_needs_neither_id_nor_peers() {
     let error = load_text(joining.as_bytes(), &[("QUORATE_NODE__ID", "3")]).unwrap_err();
     assert!(error.contains("the token in cluster.join is for node 4"), "{error}");
     let error = load_text(joining.replace(',', ";").as_bytes(), &[]).unwrap_err();
+    // The message must not repeat the secret of the token.
     assert!(!error.lines().next().unwrap().contains("0102"), "{error}");
 }
 
 #[test]
 fn seat_chooses_the_address_and_the_name_for_all_its_ids() {
     let text = b"[cluster.peers]\n1 = \"tcp://one:7401\"\n2 = \"tcp://two:7401\"\n";
+    // A seat is a stable position whose node gets a new id with each data directory. Seat 2 has 2, 1002 and so on.
     let seat = |number| ("QUORATE_NODE__SEAT", number);
     let config = load_text(text, &[seat("2")]).unwrap().config;
     assert_eq!(config.raft_endpoint(1002).to_string(), "tcp://two:7401");
     assert_eq!((config.first_id(), config.node_name(1002)), (2, "node-2".to_owned()));
-    // A later seat is no founder.
+    // A seat that is added later need not be among the peers.
     assert!(load_text(text, &[seat("4")]).is_ok());
     for wrong in ["0", "1000"] {
         assert!(load_text(text, &[seat(wrong)]).unwrap_err().contains("between 1 and 999"));
@@ -278,6 +298,7 @@ fn seat_chooses_the_address_and_the_name_for_all_its_ids() {
 
 #[test]
 fn other_nodes_are_told_a_name_or_the_bound_address() {
+    // Returns the address that node 1 advertises, given `listen.raft` and its own entry in `cluster.peers`.
     let endpoint = |listen: &str, peer: &str| {
         let text = format!(
             "[listen]\ninsecure = true\nraft = \"tcp://{listen}\"\n\

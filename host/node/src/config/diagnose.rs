@@ -14,7 +14,7 @@ pub struct Error {
 pub struct Problem {
     /// A sentence, which begins with the key if that is known.
     pub message: String,
-    /// `--> file:line:column` and the line with carets below the value, or the variable or flag.
+    /// The location: `--> file:line:column` and the line with carets below the value, or the variable or flag.
     pub place: Option<String>,
     /// Advice for correcting the problem.
     pub hint: Option<String>,
@@ -65,8 +65,14 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Formats the first line of `span`, a range of bytes in `text`, with a caret below each of its
-/// characters.
+/// Shows where `span`, a range of bytes in `text`, is. Only the first line of the span is shown:
+///
+/// ```text
+///  --> node.toml:2:6
+///   |
+/// 2 | id = "one"
+///   |      ^^^^^
+/// ```
 pub(super) fn excerpt(file: &Path, text: &str, span: Range<usize>) -> String {
     let start = floor_char_boundary(text, span.start);
     let line_start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
@@ -75,7 +81,7 @@ pub(super) fn excerpt(file: &Path, text: &str, span: Range<usize>) -> String {
 
     let line_number = text[..start].matches('\n').count() + 1;
     let column = text[line_start..start].chars().count() + 1;
-    let carets = text[start..end].chars().count().max(1);
+    let caret_count = text[start..end].chars().count().max(1);
     // A tab becomes one space, so that the carets stay below the right characters.
     let line = text[line_start..line_end].trim_end().replace('\t', " ");
 
@@ -83,7 +89,7 @@ pub(super) fn excerpt(file: &Path, text: &str, span: Range<usize>) -> String {
     let margin = " ".repeat(number.len());
     let indent = " ".repeat(column - 1);
     let mut shown = String::new();
-    let carets = "^".repeat(carets);
+    let carets = "^".repeat(caret_count);
     write!(
         shown,
         "{margin}--> {}:{line_number}:{column}\n{margin} |\n{number} | {line}\n{margin} | \

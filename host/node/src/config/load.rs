@@ -18,7 +18,7 @@ use super::validate::violations;
 use super::{Config, Error, Problem};
 use crate::compat::CONFIG_KEYS;
 
-/// Longest configuration file that is read, in bytes.
+/// Maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 256 << 10;
 /// Prefix of the variables that set a key.
 const VARIABLE_PREFIX: &str = "QUORATE_";
@@ -51,11 +51,12 @@ pub enum Origin {
     Flag(String),
 }
 
+/// The effective value of one key, and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The key with its table.
     pub key: String,
-    /// TOML.
+    /// The value in TOML syntax.
     pub value: String,
     pub origin: Origin,
 }
@@ -91,63 +92,80 @@ impl fmt::Display for Origin {
 /// `QUORATE_RAFT__HEARTBEAT_INTERVAL`.
 ///
 /// # Errors
-/// If the value is not UTF-8, or if the name would be a setting with two underscores.
+/// If the value is not UTF-8, or if a name has only one underscore after the table.
 pub fn environment(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<Override>, Error> {
-    let tables = defaults();
+    let default_tables = defaults();
     let mut overrides = Vec::new();
     for (name, value) in variables {
         let Some(name) = name.to_str().filter(|name| name.starts_with(VARIABLE_PREFIX)) else {
             continue;
         };
-        let rest = name[VARIABLE_PREFIX.len()..].to_ascii_lowercase();
-        if !rest.contains("__") {
-            // Kubernetes sets variables with this prefix for a service that is named
-            // `quorate-raft`.
-            if let Some((table, key)) = rest.split_once('_')
-                && has_key(&tables, table, &key.replace('_', "-"))
-            {
-                let (table, key) = (table.to_ascii_uppercase(), key.to_ascii_uppercase());
-                let message = format!("{name} is not a setting");
-                let hint = format!("use two underscores after the table: QUORATE_{table}__{key}");
-                return Err(Problem { message, place: None, hint: Some(hint) }.into());
-            }
-            // Such as QUORATE_ENDPOINTS, which is for the command line.
+        let without_prefix = name[VARIABLE_PREFIX.len()..].to_ascii_lowercase();
+        if !without_prefix.contains("__") {
+            refuse_missing_underscore(name, &without_prefix, &default_tables)?;
+            // The variable is not a setting. For example, QUORATE_ENDPOINTS is for the CLI.
             continue;
         }
-        let key = rest.split("__").map(|part| part.replace('_', "-")).collect::<Vec<_>>();
+        let parts: Vec<_> = without_prefix.split("__").map(|part| part.replace('_', "-")).collect();
         let Some(value) = value.to_str() else {
             let message = format!("the value of {name} is not UTF-8");
             return Err(Problem { message, place: None, hint: None }.into());
         };
         overrides.push(Override {
-            key: key.join("."),
+            key: parts.join("."),
             value: value.to_owned(),
             origin: Origin::Variable(name.to_owned()),
         });
     }
-    for (table, old, new) in CONFIG_KEYS {
-        let (old, new) = (format!("{table}.{old}"), format!("{table}.{new}"));
-        // If both names are set, the old one stays, and is refused.
-        if overrides.iter().all(|change| change.key != new)
-            && let Some(change) = overrides.iter_mut().find(|change| change.key == old)
-        {
-            change.key = new;
-        }
-    }
+    rename_old_keys(&mut overrides);
     overrides.sort_by(|a, b| a.key.cmp(&b.key));
     Ok(overrides)
 }
 
-/// Returns true if `key` begins with a key of the table.
+/// Fails for a variable such as `QUORATE_RAFT__LOG_KEEP` that was typed with one underscore after the table.
+/// `without_prefix` is its name in lower case, here `raft_log_keep`.
+///
+/// Only known keys count, because Kubernetes sets variables such as `QUORATE_RAFT_PORT` for a service `quorate-raft`.
+fn refuse_missing_underscore(
+    name: &str,
+    without_prefix: &str,
+    tables: &Table,
+) -> Result<(), Error> {
+    if let Some((table, key)) = without_prefix.split_once('_')
+        && has_key(tables, table, &key.replace('_', "-"))
+    {
+        let table = table.to_ascii_uppercase();
+        let key = key.to_ascii_uppercase();
+        let message = format!("{name} is not a setting");
+        let hint = format!("use two underscores after the table: QUORATE_{table}__{key}");
+        return Err(Problem { message, place: None, hint: Some(hint) }.into());
+    }
+    Ok(())
+}
+
+/// Gives renamed keys their current names. If both names are set, the old one stays, and is refused later.
+fn rename_old_keys(overrides: &mut [Override]) {
+    for (table, old, new) in CONFIG_KEYS {
+        let old_key = format!("{table}.{old}");
+        let new_key = format!("{table}.{new}");
+        if overrides.iter().all(|change| change.key != new_key)
+            && let Some(change) = overrides.iter_mut().find(|change| change.key == old_key)
+        {
+            change.key = new_key;
+        }
+    }
+}
+
+/// Returns true if `key` is a key of `table` in `tables`, or starts with one, as `peers-3` starts with `peers`.
 fn has_key(tables: &Table, table: &str, key: &str) -> bool {
     let table = tables.get(table).and_then(toml::Value::as_table);
-    let is_begun = |known: &String| {
+    let is_prefix = |known: &String| {
         key.strip_prefix(known.as_str())
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
     };
-    table.is_some_and(|table| table.keys().any(is_begun))
+    table.is_some_and(|table| table.keys().any(is_prefix))
 }
 
 /// Reads and checks a configuration. Accesses no file but the one in `layers`.
@@ -168,7 +186,7 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         }
     }
     for change in &layers.overrides {
-        apply(change, &mut merged)?;
+        add_override(change, &mut merged)?;
         origins.insert(change.key.clone(), change.origin.clone());
     }
     let mut config = Config::deserialize(merged).map_err(|error| {
@@ -176,18 +194,8 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         let message = error.message().to_owned();
         Problem { message, place: None, hint: None }
     })?;
+    resolve_paths(&mut config, &origins);
 
-    let paths = [
-        ("security.identity", &mut config.security.identity),
-        ("users.keys", &mut config.users.keys),
-    ];
-    for (key, value) in paths {
-        if let Some(Origin::File(path)) = origins.get(key)
-            && let (Some(directory), Some(value)) = (path.parent(), value)
-        {
-            *value = directory.join(&*value);
-        }
-    }
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
     let problems: Vec<_> = violations(&config)
         .into_iter()
@@ -203,6 +211,23 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     Ok(Loaded { config, settings })
 }
 
+/// Makes the relative paths that come from the file relative to the file's directory.
+fn resolve_paths(config: &mut Config, origins: &BTreeMap<String, Origin>) {
+    let paths = [
+        ("security.identity", &mut config.security.identity),
+        ("users.keys", &mut config.users.keys),
+    ];
+    for (key, value) in paths {
+        if let Some(Origin::File(file)) = origins.get(key)
+            && let Some(directory) = file.parent()
+            && let Some(path) = value
+        {
+            *path = directory.join(&*path);
+        }
+    }
+}
+
+/// Reads the file as text. The path `-` stands for standard input.
 fn read(path: &Path) -> Result<String, Error> {
     let shown = path.display();
     let fail = |message: String, hint: &str| -> Error {
@@ -221,6 +246,7 @@ fn read(path: &Path) -> Result<String, Error> {
         return Err(fail(message, "this does not look like a configuration file"));
     }
     quorate_protocol::text::decode(&bytes).map_err(|problem| {
+        // Name the line of the first byte that is not UTF-8.
         let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let line = valid.matches('\n').count() + 1;
         fail(format!("{shown}:{line}: {problem}"), "save the file as UTF-8")
@@ -236,7 +262,7 @@ fn parse(path: &Path, text: &str) -> Result<Table, Error> {
         Problem { message, place, hint: lines.and_then(misleading_character) }.into()
     };
     let document = parse_document(text).map_err(refused)?;
-    // `Config` is only parsed for its errors, which know their line if they come from the text.
+    // This `Config` is dropped. It finds wrong keys and types now, while an error can still name its line.
     Config::deserialize(Deserializer::from(document.clone())).map_err(refused)?;
     Table::deserialize(Deserializer::from(document)).map_err(refused)
 }
@@ -257,8 +283,8 @@ fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, toml::de::Error> {
     Ok(document)
 }
 
-/// Checks one override and adds it to the table.
-fn apply(change: &Override, merged: &mut Table) -> Result<(), Error> {
+/// Checks one override and adds it to `merged`.
+fn add_override(change: &Override, merged: &mut Table) -> Result<(), Error> {
     let refuse = |message: String| Problem {
         message: format!("{}: {message}", change.key),
         place: Some(format!("--> {}", change.origin)),
@@ -266,6 +292,7 @@ fn apply(change: &Override, merged: &mut Table) -> Result<(), Error> {
     };
     let parts: Vec<&str> = change.key.split('.').collect();
     let value = convert(&parts, &change.value);
+    // Check a configuration with only this key, so that an error names the right variable or flag.
     let mut alone = Table::new();
     insert(&mut alone, &parts, value.clone());
     Config::deserialize(alone).map_err(|error| refuse(error.message().replace('\n', ", ")))?;
@@ -273,10 +300,13 @@ fn apply(change: &Override, merged: &mut Table) -> Result<(), Error> {
     Ok(())
 }
 
+/// `parts` is a key split at its dots. Creates the tables on the way.
 fn insert(table: &mut Table, parts: &[&str], value: Value) {
     match parts {
         [] => {}
-        [key] => drop(table.insert((*key).to_owned(), value)),
+        [key] => {
+            table.insert((*key).to_owned(), value);
+        }
         [key, rest @ ..] => {
             let inner = table.entry(*key).or_insert_with(|| Value::Table(Table::new()));
             if let Value::Table(inner) = inner {
@@ -286,12 +316,12 @@ fn insert(table: &mut Table, parts: &[&str], value: Value) {
     }
 }
 
-/// Converts text to the type of the key's default. If that fails, it stays text, and the error then
-/// names the expected type.
+/// Converts the text of an override to the type of the key's default. If that fails, it stays a string, so that
+/// deserializing it gives an error with the expected type.
 fn convert(parts: &[&str], text: &str) -> Value {
     let mut defaults = Value::Table(defaults());
     if let Some(Value::Table(node)) = defaults.get_mut("node") {
-        // These keys have no default, so their type must be given here.
+        // These keys have no default. Any integer will do to show their type.
         node.extend(["id", "seat"].map(|key| (key.to_owned(), Value::Integer(1))));
     }
     let default = parts.iter().try_fold(&defaults, |table, key| table.get(*key));
@@ -313,13 +343,7 @@ fn location(
     origins: &BTreeMap<String, Origin>,
     file: Option<(&Path, &str)>,
 ) -> Option<String> {
-    let outside = keys.iter().find_map(|key| {
-        let table = format!("{key}.");
-        let set = |other: &str| other == key || other.starts_with(&table);
-        let mut origins = origins.iter().filter(|(other, _)| set(other)).map(|(_, who)| who);
-        origins.find(|who| matches!(who, Origin::Variable(_) | Origin::Flag(_)))
-    });
-    if let Some(who) = outside {
+    if let Some(who) = keys.iter().find_map(|key| variable_or_flag(key, origins)) {
         return Some(format!("--> {who}"));
     }
     let (path, text) = file?;
@@ -327,7 +351,17 @@ fn location(
     Some(excerpt(path, text, span))
 }
 
-/// Finds the value of `key` in `text`, or the name if the value is a table.
+/// Returns a variable or flag that sets `key`. If `key` is a table, any key in it counts.
+fn variable_or_flag<'a>(key: &str, origins: &'a BTreeMap<String, Origin>) -> Option<&'a Origin> {
+    let table = format!("{key}.");
+    origins
+        .iter()
+        .filter(|(other, _)| other.as_str() == key || other.starts_with(&table))
+        .map(|(_, origin)| origin)
+        .find(|origin| matches!(origin, Origin::Variable(_) | Origin::Flag(_)))
+}
+
+/// Returns the bytes of `text` that an error about `key` points at: its value, or its name if it is a table.
 fn span(text: &str, key: &str) -> Option<Range<usize>> {
     let table = parse_document(text).ok()?;
     let mut table = table.get_ref();
@@ -353,6 +387,7 @@ fn settings(config: &Config, origins: &BTreeMap<String, Origin>) -> Vec<Setting>
     leaves(&table).into_iter().map(setting).collect()
 }
 
+/// Returns each value that is not a table, with its dotted key.
 fn leaves(table: &Table) -> Vec<(String, Value)> {
     let mut found = Vec::new();
     for (key, value) in table {

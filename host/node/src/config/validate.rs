@@ -1,4 +1,6 @@
 //! Checks the bounds of values, and values that contradict each other.
+//!
+//! `load` calls [`violations`], and finds the location of each one. There is a function for each table of the file.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,6 +11,7 @@ use quorate_raft::seat::SEAT_MAX;
 use super::{Config, Endpoint, Size};
 use crate::compat;
 
+/// The only listener that may be public without encryption, because everybody may see what it serves.
 const HEALTH: &str = "listen.health";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -20,6 +23,7 @@ pub(super) struct Violation {
     pub(super) hint: Option<String>,
 }
 
+/// Collects the violations.
 #[derive(Default)]
 struct Check(Vec<Violation>);
 
@@ -31,12 +35,7 @@ pub(super) fn violations(config: &Config) -> Vec<Violation> {
     cluster(config, &mut check);
     raft(config, &mut check);
     gateway(config, &mut check);
-    check.within("http.streams-max", config.http.streams_max, 0, 1_000_000);
-    check.within("http.live-queries-max", config.http.live_queries_max, 0, 1_000_000);
-    check.within("http.visitor-streams-max", config.http.visitor_streams_max, 0, 1_000_000);
-    if config.http.visitors {
-        needs_tokens("http.visitors", config, &mut check);
-    }
+    http(config, &mut check);
     users(config, &mut check);
     genesis(config, &mut check);
     check.0
@@ -105,6 +104,7 @@ fn node(config: &Config, check: &mut Check) {
     if config.node.data_dir.as_os_str().is_empty() {
         check.fail(&["node.data-dir"], "node.data-dir is empty".to_owned(), None);
     }
+    // A node that already has its data in a directory named `~` keeps working.
     if config.node.data_dir.starts_with("~") && !config.has_data() {
         let message = "node.data-dir begins with ~, which only a shell expands".to_owned();
         check.fail(&["node.data-dir"], message, "write the whole path");
@@ -120,11 +120,11 @@ fn listen(config: &Config, check: &mut Check) {
     ];
     bound.extend(listen.http.map(|address| ("listen.http", address)));
     bound.extend(listen.leader_proxy.map(|address| ("listen.leader-proxy", address.0)));
-    // Everybody may see what this address serves.
     bound.extend(listen.health.map(|address| (HEALTH, address)));
-    let is_allowed = listen.insecure || config.security.identity.is_some();
+    let allows_public_addresses = listen.insecure || config.security.identity.is_some();
     for (at, (key, address)) in bound.iter().enumerate() {
-        if !address.ip().is_loopback() && !is_allowed && *key != HEALTH {
+        let may_be_public = allows_public_addresses || *key == HEALTH;
+        if !address.ip().is_loopback() && !may_be_public {
             let message =
                 format!("{key} is {address}, which other hosts can reach without encryption");
             let hint = "make an identity with `quorate identity`, and set `security.identity`. On a \
@@ -132,10 +132,11 @@ fn listen(config: &Config, check: &mut Check) {
             check.fail(&[key], message, hint);
         }
         for (other_key, other) in &bound[..at] {
-            let overlap = address.ip() == other.ip()
+            let ips_overlap = address.ip() == other.ip()
                 || address.ip().is_unspecified()
                 || other.ip().is_unspecified();
-            if address.port() != 0 && address.port() == other.port() && overlap {
+            // With port 0, the operating system chooses a free port.
+            if address.port() != 0 && address.port() == other.port() && ips_overlap {
                 let port = address.port();
                 let message = format!("{key} and {other_key} have the same port {port}");
                 check.fail(&[key, other_key], message, None);
@@ -145,41 +146,56 @@ fn listen(config: &Config, check: &mut Check) {
     advertised(config, check);
 }
 
+/// Checks that the addresses which this node tells to others are not wildcards such as 0.0.0.0.
 fn advertised(config: &Config, check: &mut Check) {
     let id = config.first_id();
-    let told = [
+    let advertised_addresses = [
         ("listen.advertise-raft", "listen.raft", config.raft_endpoint(id).0),
         ("listen.advertise-client", "listen.client", config.client_endpoint().0),
         ("listen.advertise-admin", "listen.admin", config.admin_address()),
     ];
-    for (key, bound, address) in told {
+    for (key, listen_key, address) in advertised_addresses {
         if address.is_unspecified() {
             let message = format!("nobody can connect to {address}: {key} is needed");
             let hint = "name the address under which the others reach this node";
-            check.fail(&[key, bound], message, hint);
+            check.fail(&[key, listen_key], message, hint);
         }
     }
 }
 
 fn cluster(config: &Config, check: &mut Check) {
-    let cluster = &config.cluster;
-    check.length("cluster.name", &cluster.name, 64);
-    let peers = &cluster.peers.0;
+    check.length("cluster.name", &config.cluster.name, 64);
+    // A node with a join token, or with data, learns the members from there.
+    let knows_members = config.cluster.join.is_some() || config.has_data();
+    if !knows_members {
+        founders(config, check);
+    }
+    peer_addresses(config, check);
+    own_peer_address(config, check);
+}
+
+/// Checks that `cluster.peers` names the nodes that form the cluster, including this one.
+fn founders(config: &Config, check: &mut Check) {
+    let peers = &config.cluster.peers.0;
     let id = config.first_id();
-    if config.cluster.join.is_some() || config.has_data() {
-        // The node knows its members from the token, or from its data.
-    } else if peers.is_empty() {
+    // The id 0 has its own violation, from `node`. A node in a seat may have been added after the cluster was formed.
+    let must_be_listed = id != 0 && config.node.seat.is_none();
+    if peers.is_empty() {
         let message = "cluster.peers is empty".to_owned();
         let hint = "name every founding node, this one included: 1 = \"tcp://127.0.0.1:7401\"";
         check.fail(&["cluster.peers"], message, hint);
-    } else if id != 0 && config.node.seat.is_none() && !peers.contains_key(&id) {
+    } else if must_be_listed && !peers.contains_key(&id) {
         let known = peers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
         let message = format!("node.id is {id}, but cluster.peers names only {known}");
         let hint = "name every founding node, this one included";
         check.fail(&["node.id", "cluster.peers"], message, hint);
     }
+}
+
+/// Checks that each peer has an address of its own, which is not a wildcard.
+fn peer_addresses(config: &Config, check: &mut Check) {
     let mut seen: BTreeMap<&Endpoint, u64> = BTreeMap::new();
-    for (id, endpoint) in peers {
+    for (id, endpoint) in &config.cluster.peers.0 {
         let key = format!("cluster.peers.{id}");
         if endpoint.0.is_unspecified() {
             let message = format!("{key} is {endpoint}, which nobody can connect to");
@@ -191,17 +207,19 @@ fn cluster(config: &Config, check: &mut Check) {
             check.fail(&[&key, &other], message, None);
         }
     }
-    if let Some(own) = peers.get(&id) {
-        let told = [
-            ("listen.client", config.client_endpoint().0),
-            ("listen.admin", config.admin_address()),
-        ];
-        for (key, address) in told {
-            if own.0 == address && address.port() != config.listen.raft.0.port() {
-                let peer = format!("cluster.peers.{id}");
-                let message = format!("{peer} is the address of {key}, not of listen.raft");
-                check.fail(&[&peer, key], message, "give the raft port of every node");
-            }
+}
+
+/// Catches a client or admin port that was entered as this node's address in `cluster.peers`.
+fn own_peer_address(config: &Config, check: &mut Check) {
+    let id = config.first_id();
+    let Some(own) = config.cluster.peers.0.get(&id) else { return };
+    let advertised_addresses =
+        [("listen.client", config.client_endpoint().0), ("listen.admin", config.admin_address())];
+    for (key, address) in advertised_addresses {
+        if own.0 == address && address.port() != config.listen.raft.0.port() {
+            let peer = format!("cluster.peers.{id}");
+            let message = format!("{peer} is the address of {key}, not of listen.raft");
+            check.fail(&[&peer, key], message, "give the raft port of every node");
         }
     }
 }
@@ -214,8 +232,9 @@ fn raft(config: &Config, check: &mut Check) {
     let election_key = "raft.election-timeout";
     let minute = Duration::from_secs(60);
     check.duration(heartbeat_key, heartbeat, Duration::from_millis(10), minute);
-    if election.min >= election.max || election.max > 10 * minute {
-        let problem = if election.min < election.max {
+    let is_ascending = election.min < election.max;
+    if !is_ascending || election.max > 10 * minute {
+        let problem = if is_ascending {
             "it must end within 10m"
         } else {
             "a range that ends before it begins"
@@ -246,6 +265,16 @@ fn gateway(config: &Config, check: &mut Check) {
     check.within(key, queued, Size::kib(64), Size::gib(1));
 }
 
+fn http(config: &Config, check: &mut Check) {
+    check.within("http.streams-max", config.http.streams_max, 0, 1_000_000);
+    check.within("http.live-queries-max", config.http.live_queries_max, 0, 1_000_000);
+    check.within("http.visitor-streams-max", config.http.visitor_streams_max, 0, 1_000_000);
+    if config.http.visitors {
+        require_authentication("http.visitors", config, check);
+    }
+}
+
+/// `[users]` describes the login provider whose tokens the HTTP API accepts.
 fn users(config: &Config, check: &mut Check) {
     const ISSUER: &str = "users.issuer";
     let users = &config.users;
@@ -256,13 +285,15 @@ fn users(config: &Config, check: &mut Check) {
     let Some(issuer) = &users.issuer else {
         let lists = [&users.claims, &users.required_claims, &users.issuer_aliases];
         let has_list = lists.iter().any(|list| !list.is_empty());
-        if users.audience.is_some() || users.keys.is_some() || has_list {
+        let describes_provider = users.audience.is_some() || users.keys.is_some() || has_list;
+        if describes_provider {
             let hint = "name the provider, as its tokens do in `iss`";
             check.fail(&["users"], format!("{ISSUER} is missing"), hint);
         }
         return;
     };
     if users.keys.is_some() {
+        // The keys come from a file, so the issuer need not be a URL.
         check.length(ISSUER, issuer, 1024);
     } else if let Err(problem) = quorate_http::users::check_issuer(issuer) {
         let hint =
@@ -283,11 +314,12 @@ fn users(config: &Config, check: &mut Check) {
             check.fail(&[ISSUER], "users.audience is missing".to_owned(), hint);
         }
     }
-    needs_tokens(ISSUER, config, check);
+    require_authentication(ISSUER, config, check);
 }
 
-/// The setting `key` opens the HTTP API to the public. So this fails if the node would trust a request without a token.
-fn needs_tokens(key: &str, config: &Config, check: &mut Check) {
+/// Fails if the node would trust a request without a token. `key` is the setting that opens the HTTP API to the public,
+/// and so makes this a problem.
+fn require_authentication(key: &str, config: &Config, check: &mut Check) {
     if config.security.identity.is_none() {
         let message =
             format!("{key} needs security.identity: without it, every request is trusted");
@@ -312,7 +344,9 @@ fn genesis(config: &Config, check: &mut Check) {
         check.duration(key, timeout, Duration::from_millis(100), 7 * DAY);
     }
     let [timeout, min, max] = timeouts;
+    // The order must be min <= timeout <= max.
     for ((low_key, low), (high_key, high)) in [(min, timeout), (timeout, max)] {
+        // A zero was reported above, as out of bounds.
         if low > high && !high.is_zero() {
             let message =
                 format!("{low_key} ({}) is more than {high_key} ({})", text(low), text(high));
@@ -326,7 +360,8 @@ fn genesis(config: &Config, check: &mut Check) {
     check.within("genesis.fuel-per-command", fuel, 1_000_000, 1_000_000_000_000);
     let memory_max = Size::gib(compat::MEMORY_MAX_GIB);
     check.within("genesis.memory-max", genesis.memory_max, Size::mib(1), memory_max);
-    if !genesis.memory_max.get().is_multiple_of(Size::kib(64).get()) {
+    let wasm_page = Size::kib(64);
+    if !genesis.memory_max.get().is_multiple_of(wasm_page.get()) {
         let message = format!("genesis.memory-max is {}, not whole pages", genesis.memory_max);
         check.fail(&["genesis.memory-max"], message, "a page has 64KiB");
     }

@@ -44,7 +44,7 @@ pub(crate) async fn report(node: NodeContext) {
 /// Decides when a warning is logged.
 ///
 /// A new warning is held back for one election timeout, because an election or a restart is no cause for alarm. If it
-/// lasts, it is logged, and repeated every [`WARNING_INTERVAL`]. The recovery is logged only if a warning was.
+/// lasts, it is logged, and repeated every [`WARNING_INTERVAL`]. A recovery is logged only after a logged warning.
 struct WarningLog {
     /// `None` while all is well.
     warning: Option<String>,
@@ -108,8 +108,8 @@ fn update_metrics(node: &NodeContext, verdict: &Verdict) {
 fn sees_other_cluster(node: &NodeContext) -> bool {
     match node.other_cluster.recent(node.driver.now()) {
         None => false,
-        // A node in a seat expects such calls after it has lost its data. Its own cluster keeps calling the previous
-        // node of the seat until that one is replaced.
+        // This node has no data, but a cluster calls it as a member. That is normal for a node with `node.seat` that
+        // has lost its data. It returns under a new id, and until then its own cluster keeps calling the old id.
         Some(Sighting::CalledWithoutData { .. }) => node.settings.seat.is_none(),
         Some(_) => true,
     }

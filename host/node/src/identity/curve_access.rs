@@ -16,7 +16,7 @@ use crate::access::{admitted, revoked_names};
 /// The keys for encrypted client connections.
 #[derive(Debug)]
 pub struct CurveAccess {
-    /// Newest first. Older keys are still accepted.
+    /// The CURVE keys that all nodes share, newest first. Older keys are still accepted.
     pub cluster_keys: Vec<SecretKey>,
     /// Clients that may connect. A client can have several keys.
     pub clients: BTreeMap<PublicKey, ClientKey>,

@@ -1,4 +1,4 @@
-//! The CURVE part of a node's identity: the files `curve.key` and `clients`.
+//! The part of a node's identity for CURVE, the encryption of ZeroMQ: the files `curve.key` and `clients`.
 //!
 //! `curve.key` has one secret key of the cluster on each line. `clients` has a line `NAME PUBLIC-KEY RIGHTS` for each
 //! key that may connect.

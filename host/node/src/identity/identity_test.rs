@@ -17,9 +17,11 @@ use super::text_file::is_private;
 use super::*;
 
 /// The file that the error must name, a part of its message, and the change that causes the error.
-type Broken = (&'static str, &'static str, fn(&Authority, &Path));
+type BrokenFileCase = (&'static str, &'static str, fn(&Authority, &Path));
 
+/// The secret key of the cluster, in Z85.
 const CURVE_KEY: &str = "JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6";
+/// The public key of the client `billing`.
 const BILLING: &str = "Yne@$w-vo<fVvi]a<NY6T1ed:M$fCG*[IaLV{hID";
 
 fn write(directory: &Path, name: &str, text: &str) {
@@ -43,6 +45,7 @@ fn identity_directory(authority: &Authority) -> tempfile::TempDir {
     directory
 }
 
+/// Starts the identity as node 2, without a seat.
 async fn start(directory: &Path) -> Result<NodeIdentity, IdentityError> {
     NodeIdentity::start(directory, 2, None, &Driver::node().unwrap()).await
 }
@@ -52,26 +55,27 @@ async fn node_finds_the_certificate_of_its_seat() {
     let authority = Authority::new();
     let driver = Driver::node().unwrap();
     let directory = identity_directory(&authority);
-    let start =
+    // A seat is a stable position whose node gets a new id with each data directory: 2, 1002 and so on.
+    let start_in_seat =
         async |seat| NodeIdentity::start(directory.path(), 1000 + seat, Some(seat), &driver).await;
     // The certificate of node 2 would not be valid for its successor.
-    let error = start(2).await.unwrap_err();
+    let error = start_in_seat(2).await.unwrap_err();
     assert_eq!(error.problem, "this is seat 2, but the certificate is for node, node-2");
     write_certificate(directory.path(), &authority.issue(&["node", "seat-2"]));
     let shared = authority.issue(&["node", "seat-3"]);
     write(directory.path(), "seat-3.crt", &shared.certificate);
     write(directory.path(), "seat-3.key", &shared.key);
     for seat in [2, 3] {
-        let names = start(seat).await.unwrap().tls.borrow().names();
+        let names = start_in_seat(seat).await.unwrap().tls.borrow().names();
         assert_eq!(named_seat(&names), Some(seat));
     }
-    assert!(start(4).await.is_err());
+    assert!(start_in_seat(4).await.is_err());
 }
 
 #[tokio::test]
 async fn errors_name_the_file() {
     let authority = Authority::new();
-    let read = |change: fn(&Authority, &Path)| {
+    let error_after = |change: fn(&Authority, &Path)| {
         let directory = identity_directory(&authority);
         change(&authority, directory.path());
         async move {
@@ -80,7 +84,7 @@ async fn errors_name_the_file() {
             (name, error.problem)
         }
     };
-    let cases: [Broken; 14] = [
+    let cases: [BrokenFileCase; 14] = [
         (KEY, "No such file", |_, directory| fs::remove_file(directory.join(KEY)).unwrap()),
         (KEY, "other users can read it (mode 644)", |_, directory| {
             fs::set_permissions(directory.join(KEY), Permissions::from_mode(0o644)).unwrap();
@@ -97,6 +101,7 @@ async fn errors_name_the_file() {
         (CERTIFICATE, "the certificate has expired", |authority, directory| {
             write_certificate(directory, &authority.issue_until(&["node", "node-2"], 2020));
         }),
+        // A different authority has issued the certificate. The empty string matches any message.
         (CERTIFICATE, "", |_, directory| {
             write_certificate(directory, &Authority::new().issue(&["node", "node-2"]));
         }),
@@ -116,7 +121,7 @@ async fn errors_name_the_file() {
         }),
     ];
     for (file, expected, change) in cases {
-        let (name, problem) = read(change).await;
+        let (name, problem) = error_after(change).await;
         assert_eq!(name, file, "{problem}");
         assert!(problem.contains(expected), "{problem}");
     }
@@ -146,6 +151,7 @@ async fn changed_files_are_used_without_a_restart() {
     write(directory.path(), CLIENTS, "# nobody\n");
     security.changed().await.unwrap();
     assert_eq!(security.borrow().clients, [cluster].into());
+    // The first of the errors is that of the TLS files.
     identity.errors[0].wait_for(Option::is_some).await.unwrap();
     assert!(identity.problem().unwrap().contains("the certificate is for node, node-3"));
     write_certificate(directory.path(), &authority.issue_until(&["node", "node-2"], 2900));
@@ -206,6 +212,7 @@ async fn hash_of_the_clients_covers_names_and_rights() {
 
 #[test]
 fn group_may_read_a_private_key_only_if_root_owns_it() {
+    // The arguments are the file's owner, group and mode. 0 is root.
     assert!(is_private(0, 2000, 0o440));
     assert!(is_private(1000, 2000, 0o600));
     assert!(!is_private(1000, 2000, 0o640));

@@ -23,11 +23,11 @@ use super::reload::{LastError, follow_files};
 use super::tls_files::TlsFiles;
 use super::{CurveAccess, CurveKeys, IdentityError};
 
-/// Cheap to clone.
+/// The current certificate and keys of this node, and the keys of its clients. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct NodeIdentity {
     pub tls: watch::Receiver<Tls>,
-    /// The admitted keys: `files` combined with `list`.
+    /// The admitted keys for CURVE, the encryption of ZeroMQ: `files` combined with `list`.
     pub curve: watch::Receiver<Arc<CurveAccess>>,
     pub(crate) files: watch::Receiver<Arc<CurveKeys>>,
     /// The replicated list of clients. `None` until the node has it.
@@ -40,7 +40,8 @@ pub struct NodeIdentity {
 
 impl NodeIdentity {
     /// Reads the identity of `node`. Then reads it again every 10 s, until nobody uses it. If new files
-    /// cannot be used, the old ones stay in use.
+    /// cannot be used, the old ones stay in use. With `seat`, the setting `node.seat`, the certificate must be
+    /// for that seat instead of that node.
     ///
     /// # Errors
     /// If a file is missing or invalid, or the certificate belongs to another node.
@@ -81,8 +82,8 @@ impl NodeIdentity {
         Self { is_file_only: true, ..self }
     }
 
-    /// Copies each value of `replicated` to `self.list`, until its sender is dropped. Clients must wait for the first
-    /// list.
+    /// Copies each value of `replicated` to `self.list`, until the sender of `replicated` is dropped. Clients must
+    /// wait for the first list.
     pub(crate) fn follow_list(
         &self,
         mut replicated: watch::Receiver<Option<Arc<AccessList>>>,

@@ -1,7 +1,8 @@
 //! The TLS part of an identity: a certificate, its private key, and the certificate authorities of the cluster.
 //!
-//! The DNS names in a certificate say who holds it. That of a node has the name `node`, and either the node's id
-//! (`node-2`) or its seat (`seat-2`).
+//! The DNS names in a certificate say who holds it. A node's certificate has the name `node`, and either the
+//! node's id (`node-2`) or its seat (`seat-2`). A *seat* is a stable position whose node gets a new id with each new
+//! data directory.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -106,6 +107,7 @@ impl TlsFiles {
     }
 
     /// Parses the files, and checks that the other nodes would accept the certificate from `node` at `now_us`.
+    /// `node` is `None` if the id is not known yet.
     pub(super) fn parse_for_node(
         &self,
         node: Option<NodeId>,
@@ -117,7 +119,8 @@ impl TlsFiles {
         Ok(tls)
     }
 
-    /// Checks that the certificate was issued for this seat, or else for this node.
+    /// Checks that the certificate was issued for this node's seat. Without a seat, it must be for the id `node`.
+    /// Without an id, the certificate of any node is enough.
     fn check_holder(&self, tls: &Tls, node: Option<NodeId>) -> Result<(), IdentityError> {
         let names = tls.names();
         let is_for_nodes = names.iter().any(|name| name == ANY_NODE);
@@ -145,7 +148,7 @@ impl TlsFiles {
             return Ok(());
         };
         match error {
-            // The clock may be wrong only for a moment after the machine has booted.
+            // Only a warning, because the clock may be wrong for a moment after the machine has booted.
             CertificateError::NotValidYetContext { .. } => {
                 tracing::warn!(
                     "the certificate is not valid yet: is the clock of this host right?"

@@ -1,4 +1,7 @@
 //! Activates modules. Once the nodes have compiled a module, one log entry activates it.
+//!
+//! If the new module has a different *state version*, the version of its data format, this entry begins a migration.
+//! The migration may need further entries, its *steps*.
 
 use std::time::Duration;
 
@@ -15,13 +18,14 @@ use super::error::{ActivationFailure, Error};
 use super::manager::ModuleManager;
 use super::readiness::Quorum;
 
-/// Pause before another look at a migration whose first step is not announced yet.
-const MIGRATION_PAUSE: Duration = Duration::from_millis(10);
+/// Interval at which `wait_until_not_migrating` looks at the state again.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActivationRequest {
     /// A module whose chunks are all stored.
     pub hash: ModuleHash,
+    /// Says whether the existing data is kept, deleted, or must be empty.
     pub mode: Mode,
     /// The module that must be active, or nothing is done. `None` accepts any module.
     pub expected: Option<ModuleHash>,
@@ -59,27 +63,30 @@ impl ModuleManager {
     /// module aborts the migration, and a request for any other module fails.
     ///
     /// # Errors
-    /// See [`Error`]. Not cancel-safe: the module may be activated all the same.
+    /// See [`Error`]. Not cancel-safe: the module may still be activated.
     pub async fn activate(&self, request: &ActivationRequest) -> Result<ActivatedModule, Error> {
         self.activate_after(request, std::future::ready(Ok(None))).await
     }
 
-    /// Like [`ModuleManager::activate`], but awaits `clearance` as the last step before the proposal. It can refuse the
-    /// activation, or return a hold that keeps other proposals from coming first.
+    /// Like [`ModuleManager::activate`], but awaits `clearance` as the last step before the proposal.
+    ///
+    /// The check of the data uses this to refuse the activation, or to return a *hold*. While the hold exists, the
+    /// gateway proposes nothing else, so the checked data cannot change before the activation.
     pub(super) async fn activate_after(
         &self,
         request: &ActivationRequest,
         clearance: impl Future<Output = Result<Option<ProposalHold>, Error>>,
     ) -> Result<ActivatedModule, Error> {
         self.mark_in_use(request.hash);
-        let turn = self.activation_turn.lock().await;
+        let activation_guard = self.activation_turn.lock().await;
         self.confirm_leader().await?;
         let view = self.deps.state.view();
         let active = query::active_module(&*view)?;
         let migration = query::migration(&*view)?;
         drop(view);
+
         if let (Some(active), Some(migration)) = (&active, migration) {
-            drop(turn);
+            drop(activation_guard);
             return self.activate_during_migration(request.hash, active, &migration).await;
         }
         if let Some(active) = &active {
@@ -90,25 +97,31 @@ impl ModuleManager {
                 return Err(Error::Superseded { active: active.hash });
             }
         }
+
+        // Refuse a module that cannot be activated before anything enters the log.
         let code = self.code(request.hash).await?;
         let limits = query::limits(&*self.deps.state.view())?;
         let (_, manifest) = self.check_admission(code, &limits).await?;
         let method = self.activation_method(request.mode, active.as_ref(), &manifest)?;
         self.wait_until_ready(request.hash, request.quorum, request.wait).await?;
+
+        // The operation has no effect if a different module is active when it is applied.
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
-        let hook = hook(&operation);
+        let hook_name = hook(&operation);
         let hold = clearance.await?;
         let proposed = self.propose_during(hold, operation).await?;
         // The entry may have begun a migration, which other requests must be able to abort.
-        drop(turn);
-        self.activation_result(request.hash, hook, proposed).await
+        drop(activation_guard);
+        self.activation_result(request.hash, hook_name, proposed).await
     }
 
+    /// Turns the result of the applied entry into the answer, and waits for a migration that it has begun. `hook_name`
+    /// names the module's code that the entry has called, for error messages.
     async fn activation_result(
         &self,
         hash: ModuleHash,
-        hook: &str,
+        hook_name: &str,
         proposed: Proposed,
     ) -> Result<ActivatedModule, Error> {
         match proposed.result {
@@ -117,10 +130,11 @@ impl ModuleManager {
                 index: proposed.index,
                 outcome: ActivationOutcome::Activated,
             }),
+            // The entry has run the first step of a migration, and more steps follow.
             OperationResult::Stepped { .. } => self.wait_for_migration(hash, proposed.index).await,
             OperationResult::NotActivated(NotActivated::NotExpected) => {
                 match self.active_module()? {
-                    // By another leader, or for another operator.
+                    // A different leader or operator has activated the same module meanwhile.
                     Some(active) if active.hash == hash => {
                         Ok(ActivatedModule::new(&active, ActivationOutcome::AlreadyActive))
                     }
@@ -130,14 +144,16 @@ impl ModuleManager {
             }
             OperationResult::NotActivated(NotActivated::Rejected(rejected)) => Err(rejected.into()),
             OperationResult::NotActivated(why) => {
-                let seen = self.deps.module_log.failed_activation(proposed.index);
-                Err(Error::NotActivated(ActivationFailure::new(&why, hook, seen)))
+                let logged = self.deps.module_log.failed_activation(proposed.index);
+                Err(Error::NotActivated(ActivationFailure::new(&why, hook_name, logged)))
             }
+            // A migration to a different module has begun meanwhile.
             OperationResult::Refused(Refusal::Superseded) => Err(Error::Migrating),
             _ => Err(Error::Busy),
         }
     }
 
+    /// Waits for the migration if `hash` is its target, and aborts it if `hash` is the active module. Otherwise fails.
     async fn activate_during_migration(
         &self,
         hash: ModuleHash,
@@ -167,12 +183,11 @@ impl ModuleManager {
         }
     }
 
-    /// Waits for the end of the migration to `hash`, which began at entry `begun`. The leader may
-    /// change meanwhile.
+    /// Waits for the end of the migration to `hash`, which began at entry `began_at`. The leader may change meanwhile.
     async fn wait_for_migration(
         &self,
         hash: ModuleHash,
-        begun: u64,
+        began_at: u64,
     ) -> Result<ActivatedModule, Error> {
         self.wait_until_not_migrating().await?;
         let active = self.active_module()?;
@@ -181,14 +196,16 @@ impl ModuleManager {
         {
             return Ok(ActivatedModule::new(active, ActivationOutcome::Activated));
         }
-        let mut failed = self.deps.module_log.failed_activations();
-        failed.retain(|failed| failed.module == hash && failed.index > begun);
-        match (failed.pop(), active) {
+        // The migration has not succeeded. If it has failed, this node's module log usually has the reason.
+        let mut failures = self.deps.module_log.failed_activations();
+        failures.retain(|failed| failed.module == hash && failed.index > began_at);
+        let newest_failure = failures.pop();
+        match (newest_failure, active) {
             (Some(failed), _) => Err(Error::NotActivated(failed.into())),
-            (None, Some(active)) if active.index > begun => {
+            (None, Some(active)) if active.index > began_at => {
                 Err(Error::Superseded { active: active.hash })
             }
-            // The error must be final: a client that tried again would repeat the migration.
+            // The reason is unknown. `Busy` would not do here: the client would try again, and repeat the migration.
             (None, _) => Err(Error::MigrationAborted),
         }
     }
@@ -198,11 +215,11 @@ impl ModuleManager {
         loop {
             let ended = step.wait_for(Option::is_none).await;
             ended.map_err(|_| Error::NotRunning)?;
-            // A new migration is in the state a moment before its first step is announced.
+            // `ApplyStatus` shows a new migration a moment later than the state. So only the state proves the end.
             if query::migration(&*self.deps.state.view())?.is_none() {
                 return Ok(());
             }
-            self.deps.driver.sleep(MIGRATION_PAUSE).await;
+            self.deps.driver.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -228,6 +245,7 @@ impl ModuleManager {
             Mode::Reinstall => Ok(ActivationMethod::Reinstall(DataPolicy::Delete)),
             Mode::Install if is_empty()? => Ok(into_empty_store),
             Mode::Install => Err(Error::NotEmpty { active: active.name.clone() }),
+            // A module with a different name cannot use the data, but it may take over an empty store.
             Mode::Auto if active.name != next.name && is_empty()? => Ok(into_empty_store),
             Mode::Auto | Mode::Upgrade => match MigrationDirection::between(active, next) {
                 Ok(_) => Ok(ActivationMethod::Change),
@@ -252,6 +270,7 @@ impl ActivatedModule {
 }
 
 impl ActivationMethod {
+    /// Returns the log operation that activates `hash`. `expected` is the active module, or `None` if there is none.
     pub(super) fn operation(
         self,
         expected: Option<ModuleHash>,
@@ -267,7 +286,7 @@ impl ActivationMethod {
     }
 }
 
-/// Names the code that an activation calls, for error messages.
+/// Names the module's code that `operation` calls, for error messages.
 pub(crate) fn hook(operation: &Operation) -> &'static str {
     match operation {
         Operation::Reinstall { .. } | Operation::Activate { expected: None, .. } => "quorate_init",

@@ -46,7 +46,7 @@ use scratch_state::ScratchState;
 
 /// Time for the migrations of a dry run.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
-/// A long scan asks once in this many keys whether it should stop.
+/// A long scan checks after this many keys whether it should stop.
 const KEYS_PER_STOP_CHECK: u64 = 4096;
 /// Stack of the dry run's thread. The apply thread has the same.
 const STACK_BYTES: usize = 16 << 20;
@@ -67,8 +67,10 @@ impl Watcher for RequestWatcher {
 }
 
 impl ModuleManager {
-    /// Tries out a module on copies of the state. Only one dry run runs at a time. The check of the data ends after
-    /// `check_time`. Cancel-safe: a cancelled dry run stops at the next migration step or entry.
+    /// Tries out a module on copies of the state. Only one dry run runs at a time.
+    ///
+    /// `check_time` limits the decoding of the data, and again the comparison of the rows. `argument` goes to the
+    /// module's `init` or `migrate`. Cancel-safe: a cancelled dry run stops at the next migration step or entry.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything,
@@ -80,7 +82,7 @@ impl ModuleManager {
         argument: Vec<u8>,
         check_time: Duration,
     ) -> Result<DryRunReport, Error> {
-        let turn = Arc::clone(&self.dry_run_turn).try_lock_owned().map_err(|_| Error::Busy)?;
+        let guard = Arc::clone(&self.dry_run_turn).try_lock_owned().map_err(|_| Error::Busy)?;
         self.confirm_leader().await?;
         let limits = query::limits(&*self.deps.state.view())?;
         let (code, manifest) = self.check_admission(code, &limits).await?;
@@ -88,6 +90,7 @@ impl ModuleManager {
         let active = self.active_module()?;
         let active_hash = active.as_ref().map(|active| active.hash);
 
+        // If the module is active already, there is no activation to try, and `Transition::None` says so.
         let mut method = ActivationMethod::Change;
         let mut transition = Transition::None;
         if active_hash != Some(hash) {
@@ -105,7 +108,7 @@ impl ModuleManager {
             check_time: Some(check_time),
         };
         let deps = Arc::clone(&self.deps);
-        self.on_own_thread(turn, move |watcher| async move {
+        self.on_own_thread(guard, move |watcher| async move {
             let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
             dry_run.fill_report(&mut report).await?;
             Ok(report)
@@ -113,11 +116,11 @@ impl ModuleManager {
         .await
     }
 
-    /// Runs `work` on a new thread, so that module code does not block the node. The lock `turn` is held until the
+    /// Runs `work` on a new thread, so that module code does not block the node. The lock `guard` is held until the
     /// thread ends, even if this future is dropped earlier.
     async fn on_own_thread<T: Send + 'static, F>(
         &self,
-        turn: OwnedMutexGuard<()>,
+        guard: OwnedMutexGuard<()>,
         work: impl FnOnce(RequestWatcher) -> F,
     ) -> Result<T, Error>
     where
@@ -128,7 +131,7 @@ impl ModuleManager {
         let (result_sender, result_receiver) = oneshot::channel();
         let work = work(RequestWatcher(watched));
         let run = async move {
-            let _turn = turn;
+            let _guard = guard;
             // Sending fails if the request was cancelled.
             let _ = result_sender.send(work.await);
         };
@@ -188,7 +191,7 @@ fn transition_of(
     }
 }
 
-/// The module that is tried out.
+/// The *candidate*: the module that is tried out.
 struct DryRunCandidate {
     hash: ModuleHash,
     code: Vec<u8>,
@@ -206,10 +209,11 @@ struct DryRun<'a> {
     deps: &'a ManagerDeps,
     candidate: &'a DryRunCandidate,
     watcher: &'a dyn Watcher,
+    /// All migrations of a dry run together must end by this time.
     migration_deadline: Instant,
     /// The node's compiled modules. Their instances write to `module_log`.
     modules: Box<dyn Modules>,
-    /// Keeps the lines and traps of the trial out of the node's module log.
+    /// A log of its own, which keeps the lines and traps of this run out of the node's module log.
     module_log: ModuleLog,
 }
 
@@ -241,7 +245,8 @@ impl<'a> DryRun<'a> {
     async fn fill_report(&self, report: &mut DryRunReport) -> Result<(), Error> {
         let view = self.deps.state.view();
         if report.transition == Transition::None {
-            // The candidate is active already. No activation repairs its indexes, so the check shows stale ones.
+            // The candidate is active already, so it only decodes the current data. This also reports an index that
+            // does not match its rows, which an activation would have repaired first.
             if query::migration(&*view)?.is_some() {
                 return Err(Error::Migrating);
             }
@@ -251,8 +256,8 @@ impl<'a> DryRun<'a> {
 
         let applied_index = view.applied_index();
         let copy = self.copy_with_module(view);
-        // The clone shares its writes with `copy`, so the comparison sees the migration too.
-        let newest_state = ReplayComparison::new(self, copy.clone())?;
+        // The last step needs this. A clone shares its writes with `copy`, so it will see the migrated data.
+        let newest_comparison = ReplayComparison::new(self, copy.clone())?;
         let migration = self.migrate(&copy, applied_index).await?;
         let has_migrated = migration.outcome == MigrationOutcome::Success;
         report.migration = Some(migration);
@@ -260,19 +265,25 @@ impl<'a> DryRun<'a> {
             return Ok(());
         }
 
-        // The replay migrates again, so it must run before a long check of the data uses up the time for that.
+        // The replay migrates a second copy: the state of the last flush. That migration must also end by
+        // `migration_deadline`, so it comes before the decoding of the data, which may take long.
         if self.candidate.active.is_some() {
             report.replay = Some(self.replay_since_flush().await?);
         }
+
+        // Decode all data, and find the rows that the candidate would lose or read differently.
         report.data_check = self.check_data(copy.view(), DataCheck::default()).await?;
         let keeps_data = matches!(self.candidate.operation, Operation::Activate { .. });
         if keeps_data && let Some(data_check) = &mut report.data_check {
             self.compare_data(&copy, None, data_check)?;
         }
+
+        // Repeat recent commands and queries on the migrated copy. If the active module has not reproduced its own
+        // hashes in the replay, it is not deterministic, and different answers would prove nothing.
         if let Some(replay) = &mut report.replay
             && replay.diverged_at.is_none()
         {
-            self.repeat_on_newest_state(newest_state, replay).await?;
+            self.repeat_on_newest_state(newest_comparison, replay).await?;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ pub enum Error {
     NotLeader(#[from] NotLeader),
     #[error("the node is too busy, or its disk is almost full")]
     Busy,
-    /// The module breaks a rule of admission.
+    /// The module breaks a rule of admission, the static checks of its code. `code` names the rule.
     #[error("{detail} ({code})")]
     Rejected { code: String, detail: String },
     #[error("the cluster stores as many modules as it may, and needs all of them")]
@@ -30,9 +30,10 @@ pub enum Error {
     Unknown(ModuleHash),
     #[error("module {0} is stored only in part")]
     Incomplete(ModuleHash),
-    /// The request expected another active module.
+    /// The request expected a different active module.
     #[error("module {active} has become active in the meantime")]
     Superseded { active: ModuleHash },
+    /// The new module has a different name from the active one.
     #[error("the active module is {active} and has data, which {name} cannot use")]
     OtherName { active: String, name: String },
     /// An installation requires an empty store.
@@ -61,7 +62,7 @@ pub enum Error {
     /// An operator aborted the migration, or it failed and this node did not see why.
     #[error("the migration was aborted, and the previous module stays active")]
     MigrationAborted,
-    #[error("not ready in time: {}", List(.0))]
+    #[error("not ready in time: {}", ReadinessList(.0))]
     NotReady(Vec<NodeReadiness>),
     /// Another node rejects a module that this node accepts.
     #[error("node {node} rejects the module: {detail} ({code})")]
@@ -86,7 +87,7 @@ pub struct NodeReadiness {
 /// The reason for a failed activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActivationFailure {
-    /// A stable slug.
+    /// A stable error code, such as `module-data-too-large`.
     pub code: &'static str,
     /// Includes the panics and traps that this node saw, with their location in the source of the module.
     pub message: String,
@@ -99,16 +100,17 @@ impl fmt::Display for ActivationFailure {
 }
 
 impl ActivationFailure {
-    /// Combines the replicated reason with the panics and traps that this node saw. `hook` names
-    /// the code that was called.
-    pub(super) fn new(why: &NotActivated, hook: &str, seen: Option<FailedActivation>) -> Self {
-        let lines = seen.map(|failed| failed.lines).unwrap_or_default();
+    /// Combines `why`, which is the same on all nodes, with the panics and traps that this node has `logged`. `hook`
+    /// names the module's code that was called, such as `quorate_init`.
+    pub(super) fn new(why: &NotActivated, hook: &str, logged: Option<FailedActivation>) -> Self {
+        let lines = logged.map(|failed| failed.lines).unwrap_or_default();
         Self::with_lines(why.slug(), why.explain(hook), lines)
     }
 
+    /// Appends the panics and traps among `lines` to `message`.
     fn with_lines(code: &'static str, mut message: String, lines: Vec<LogLine>) -> Self {
-        for line in lines {
-            match line.event {
+        for log_line in lines {
+            match log_line.event {
                 Diagnostic::Panicked { message: panic, file, line } => {
                     message += &format!("\n  panicked at {file}:{line}: {panic}");
                 }
@@ -143,12 +145,12 @@ impl From<ModuleRejection> for Error {
 }
 
 /// Displays the answers of nodes in one line.
-struct List<'a>(&'a [NodeReadiness]);
+struct ReadinessList<'a>(&'a [NodeReadiness]);
 
-impl fmt::Display for List<'_> {
+impl fmt::Display for ReadinessList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, NodeReadiness { node, answer }) in self.0.iter().enumerate() {
-            if number > 0 {
+        for (position, NodeReadiness { node, answer }) in self.0.iter().enumerate() {
+            if position > 0 {
                 f.write_str("; ")?;
             }
             write!(f, "node {node} ")?;
@@ -166,7 +168,7 @@ impl fmt::Display for List<'_> {
 }
 
 impl Error {
-    /// Returns the stable slug. docs/errors explains many of them.
+    /// Returns the stable error code. docs/errors explains many of them.
     pub fn code(&self) -> &str {
         match self {
             Self::NotRunning => "not-running",

@@ -1,5 +1,5 @@
-//! The log of modules on one node: lines, panics, traps and failed activations. Memory keeps the
-//! newest.
+//! The log of modules on one node: lines, panics, traps and failed activations. Only the newest are
+//! kept, and only in memory. The admin API shows them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
 use quorate_runtime::drive::Driver;
 use tokio::sync::watch;
 
-/// Lines and bytes that are kept.
+/// Beyond either of these two limits, the oldest lines are dropped.
 const LINES_MAX: usize = 4096;
 const BYTES_MAX: usize = 4 << 20;
-/// Size of a line without its texts.
+/// Estimated memory of a line without its strings.
 const LINE_BYTES: usize = 128;
 /// Failed activations that are kept.
 const FAILED_ACTIVATIONS_MAX: usize = 64;
-/// Lines that are kept with a failed activation. One trap has fewer.
+/// Lines that are kept with a failed activation. A single trap needs fewer.
 const FAILED_ACTIVATION_LINES_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct FailedActivation {
     /// Index of the entry.
     pub index: u64,
     pub module: ModuleHash,
-    /// The stable slug of the reason.
+    /// The stable error code of the reason.
     pub code: &'static str,
     /// The reason, which is the same on every node.
     pub message: String,
@@ -54,11 +54,12 @@ pub struct LogSelection {
     /// Selects lines from this time on.
     pub since_us: u64,
     pub module: Option<ModuleHash>,
-    /// Greatest number of lines. If `after` is 0, the newest lines are selected, else the oldest.
+    /// Maximum number of lines. If `after` is 0, the newest lines are selected. Otherwise the oldest are, so that a
+    /// client that polls misses none.
     pub limit: usize,
 }
 
-/// Cheap to clone.
+/// Receives the diagnostics of the engine. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ModuleLog(Arc<ModuleLogState>);
 
@@ -66,6 +67,7 @@ pub struct ModuleLog(Arc<ModuleLogState>);
 struct ModuleLogState {
     driver: Driver,
     kept: Mutex<Kept>,
+    /// Number of the newest line, or 0 before the first.
     newest: watch::Sender<u64>,
 }
 
@@ -85,7 +87,8 @@ impl ModuleLog {
         }))
     }
 
-    /// Returns the number of the last line before the entry at `index` was applied.
+    /// Returns the number of the line before the first one that the entry at `index` has logged. If it has logged none,
+    /// returns the number of the newest line.
     pub fn count_before(&self, index: u64) -> u64 {
         let kept = self.kept();
         let is_of_entry =
@@ -118,14 +121,15 @@ impl ModuleLog {
         newest
     }
 
-    /// Records a failed activation, with the lines of [`ModuleLog::with_cause`].
+    /// Records a failed activation, together with the panics and traps that explain it. [`ModuleLog::with_cause`]
+    /// describes the arguments.
     pub fn add_failed_activation(
         &self,
         failed: FailedActivation,
         active: Option<ModuleHash>,
-        since: u64,
+        after_line: u64,
     ) {
-        let failed = self.with_cause(failed, active, since);
+        let failed = self.with_cause(failed, active, after_line);
         let mut kept = self.kept();
         if kept.failed_activations.len() == FAILED_ACTIVATIONS_MAX {
             kept.failed_activations.pop_front();
@@ -133,31 +137,34 @@ impl ModuleLog {
         kept.failed_activations.push_back(failed);
     }
 
-    /// Adds the panics and traps that explain a failed activation: those after line `since`, of the
-    /// new or the `active` module, in calls that only an activation makes. Queries may fail at the
-    /// same time.
+    /// Adds the panics and traps that explain a failed activation, from the lines after the number `after_line`.
+    ///
+    /// They come from the new module, or from the `active` one, which runs the migration of a rollback. Queries that
+    /// fail at the same time are left out.
     pub(super) fn with_cause(
         &self,
         mut failed: FailedActivation,
         active: Option<ModuleHash>,
-        since: u64,
+        after_line: u64,
     ) -> FailedActivation {
         let kept = self.kept();
-        let first = kept.lines.partition_point(|line| line.number <= since);
-        let mut panicked = None;
+        let first = kept.lines.partition_point(|line| line.number <= after_line);
+        // A panic does not name its call, but the trap that follows it does. So a panic waits here for its trap.
+        let mut last_panic = None;
         for line in kept.lines.range(first..) {
-            if line.module != failed.module && Some(line.module) != active {
+            let is_involved = line.module == failed.module || Some(line.module) == active;
+            if !is_involved {
                 continue;
             }
             match &line.event {
-                Diagnostic::Panicked { .. } => panicked = Some(line),
+                Diagnostic::Panicked { .. } => last_panic = Some(line),
                 Diagnostic::Trapped { export, .. } => {
-                    // A panic is logged right before the trap that it ends in.
-                    let panic = panicked.take().filter(|panic| panic.module == line.module);
-                    if matches!(
+                    let panic = last_panic.take().filter(|panic| panic.module == line.module);
+                    let is_part_of_activation = matches!(
                         export,
                         Export::Init | Export::Migrate | Export::MigrateDown | Export::Prepare
-                    ) {
+                    );
+                    if is_part_of_activation {
                         failed.lines.extend(panic.cloned());
                         failed.lines.push(line.clone());
                     }
@@ -206,7 +213,7 @@ impl DiagnosticSink for ModuleLog {
     }
 }
 
-/// Returns the length of the texts in a line.
+/// Returns the length of the strings in a line.
 pub(super) fn text_bytes(event: &Diagnostic) -> usize {
     match event {
         Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text } => text.len(),
@@ -223,6 +230,7 @@ mod tests {
 
     use super::*;
 
+    /// Logs `text` for the module whose hash repeats the byte `module`.
     fn say(log: &ModuleLog, module: u8, text: &str) {
         let line = Diagnostic::Logged { level: LogLevel::Info, text: text.to_owned() };
         log.report(ModuleHash([module; 32]).into(), line);
@@ -246,9 +254,8 @@ mod tests {
         let module = Some(ModuleHash([1; 32]));
         assert_eq!(numbers(&log, LogSelection { module, ..all }), [2, 4, 6]);
         assert_eq!(numbers(&log, LogSelection { limit: 2, ..all }), [5, 6]);
-        // With `after`, the oldest lines are selected, so that a follower misses none.
-        let on = LogSelection { after: 2, limit: 2, ..all };
-        assert_eq!(numbers(&log, on), [3, 4]);
+        let next_page = LogSelection { after: 2, limit: 2, ..all };
+        assert_eq!(numbers(&log, next_page), [3, 4]);
         let since_us = u64::MAX;
         assert!(numbers(&log, LogSelection { since_us, ..all }).is_empty());
     }
@@ -260,6 +267,7 @@ mod tests {
         let all = LogSelection { limit: usize::MAX, ..LogSelection::default() };
         let kept = numbers(&log, all);
         assert_eq!((kept.len(), kept[0]), (LINES_MAX, 8));
+        // Four of these lines fill the log exactly.
         let long = "x".repeat(BYTES_MAX / 4 - LINE_BYTES);
         (0..9).for_each(|_| say(&log, 1, &long));
         assert_eq!(numbers(&log, all).len(), 4);
@@ -301,6 +309,7 @@ mod tests {
             message: String::new(),
             lines: Vec::new(),
         };
+        // Records a failed activation at index 9, and returns the messages of the panics that it has got.
         let panics = |active| -> Vec<String> {
             log.add_failed_activation(failed(9), active, since);
             let lines = log.failed_activation(9).map(|failed| failed.lines);
@@ -315,6 +324,7 @@ mod tests {
         assert_eq!(panics(None), ["why"]);
         assert_eq!(panics(Some(active)), ["why", "on the way down"]);
         assert!(log.failed_activation(8).is_none());
+        // Newer failures push it out.
         for n in 0..FAILED_ACTIVATIONS_MAX as u64 {
             log.add_failed_activation(failed(100 + n), None, since);
         }

@@ -18,7 +18,7 @@ const BURST: Duration = Duration::from_secs(10);
 pub(crate) struct ModuleLogLimiter<D> {
     driver: Driver,
     sink: D,
-    /// Gets all diagnostics. It has its own limit.
+    /// Gets all diagnostics, even the dropped ones, because it limits its own size.
     module_log: ModuleLog,
     limit: RateLimit,
 }
@@ -33,8 +33,11 @@ impl<D: DiagnosticSink> ModuleLogLimiter<D> {
 impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         self.module_log.report(origin, diagnostic.clone());
+        // The budget of the limit is time: it holds `BURST`, and refills as time passes. So convert bytes to time. For
+        // example, a line of 16 KiB costs a quarter of a second. A short line costs at least 1 / `LINES_PER_SECOND`.
         let cost =
             Duration::from_secs_f64(text_bytes(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
+        // `None` drops this line. Otherwise the result is the number of lines dropped since the last admitted one.
         let Some(dropped) = self.limit.admit_with_cost(cost, self.driver.now()) else {
             return;
         };
@@ -90,6 +93,7 @@ mod tests {
         let module_log = ModuleLog::new(driver.clone());
         let limiter = ModuleLogLimiter::new(driver, passed.clone(), module_log);
         (0..10_000).for_each(|_| log_line(&limiter, 16 << 10));
+        // A burst allows 640 KiB, which is 40 lines of 16 KiB.
         assert_eq!(passed.0.lock().unwrap().len(), 40);
     }
 }

@@ -39,18 +39,19 @@ const IN_USE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub struct ModuleManager {
     pub(super) deps: Arc<ManagerDeps>,
-    /// Held during a dry run.
+    /// Each `_turn` is a lock that lets one operation of its kind run at a time. This one is held during a dry run.
     pub(super) dry_run_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the interfaces of two modules are compared. That must not wait for a long dry run or check of the
-    /// data.
+    /// Held while two modules are compared for changes that break clients. This has its own lock, so that it does not
+    /// wait for a long dry run, or for a long check of the data.
     pub(super) client_check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held by the thread that checks the data.
     pub(super) data_check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a module is being activated.
     pub(super) activation_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Modules that clients of this node uploaded or activated lately. They are not removed to make
-    /// room for others.
+    /// Modules that clients of this node uploaded or activated recently, with the time of that. They
+    /// are not removed to make room for others.
     in_use: Arc<Mutex<BTreeMap<ModuleHash, Instant>>>,
+    /// The check of the data that precedes an activation.
     pub(super) checks: Arc<Mutex<Checks>>,
 }
 
@@ -63,11 +64,14 @@ pub(crate) struct ManagerDeps {
     pub(crate) state: StateStore,
     pub(crate) log: LogStore,
     pub(crate) disk: Arc<dyn Disk>,
+    /// Tells whether the disk is low on space.
     pub(crate) reserve: Reserve,
+    /// The operations that `quorate repair skip` has told this node to skip.
     pub(crate) skips: Skips,
     pub(crate) apply_status: Arc<ApplyStatus>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) queries: Queries,
+    /// Compiles the stored modules on this node.
     pub(crate) loader: Loader,
     pub(crate) module_log: ModuleLog,
     pub(crate) local_node: LocalNode,
@@ -95,7 +99,7 @@ impl ModuleManager {
         &self.deps.loader
     }
 
-    /// Returns what the tables of the active module do in the background. Blocks.
+    /// Returns what the tables of the active module do in the background: converting rows and filling indexes. Blocks.
     pub fn background_work(&self, view: &Arc<dyn StateView>) -> Result<Vec<TableActivity>, Fault> {
         background::activities(view, &*self.deps.engine)
     }
@@ -117,7 +121,8 @@ impl ModuleManager {
         self.propose_during(None, operation).await
     }
 
-    /// Proposes `operation`. With a `hold`, it comes before all proposals that the gateway has held back.
+    /// Proposes `operation`. While a `hold` exists, the gateway holds back all other proposals, so `operation` comes
+    /// before them.
     pub(super) async fn propose_during(
         &self,
         hold: Option<ProposalHold>,

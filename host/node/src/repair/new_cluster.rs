@@ -1,8 +1,9 @@
 //! Starts a new cluster with existing data: that of a stopped node (`quorate repair quorum`), or a
 //! snapshot (`quorate snapshot restore`).
 //!
-//! The new cluster has another id, and one member. Nodes of the old cluster cannot talk to it, even
+//! The new cluster has a different id, and one member. Nodes of the old cluster cannot talk to it, even
 //! if they still run. Its first leader ends the old sessions before it serves clients.
+//! The step from the old cluster to the new one is called a *fork*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -44,6 +45,7 @@ pub struct Survivor {
     /// Index of the last entry that this node knows to be committed.
     pub committed: u64,
     pub sessions: u64,
+    /// See [`missing_plan`].
     missing_plan: Option<MembershipPlan>,
     disk: Arc<dyn Disk>,
     driver: Driver,
@@ -132,14 +134,16 @@ impl Survivor {
     /// If the disk fails.
     pub async fn begin_cluster(self) -> Result<(), ForkError> {
         let (log, state) = open(&self.driver, &self.disk, &ExpectedIdentity::Existing).await?;
-        // Until the log is written, the state must fit both clusters.
+        // The log and the state each store the cluster id, and cannot change in one step. A state without an id fits
+        // any log. So it has none while the log changes, and a crash in between does no harm.
         state.adopt_cluster(NO_CLUSTER);
         state.flush_memtable().await?;
         begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
         state.adopt_cluster(log.identity().cluster);
         state.flush_memtable().await?;
         close(log, state).await;
-        // The new cluster has the entries that the old one may have lost.
+        // This marker keeps a node from starting if it has committed entries that its cluster has lost. The new cluster
+        // begins with this node's log, so it has these entries.
         Ok(self.disk.remove(lost_entries::MARKER_FILE)?)
     }
 }
@@ -150,15 +154,17 @@ impl Survivor {
 /// # Errors
 /// [`ForkError::NotEmpty`], or any I/O error.
 pub async fn begin_restore(disk: &Arc<dyn Disk>, driver: &Driver) -> Result<(), ForkError> {
-    // A node that only waited for a cluster may have left files here. If they cannot be read, they stay, and are
-    // refused below.
+    // A node that never got into a cluster may have left files here, which can go. If removing them fails, the
+    // directory is refused below.
     if !disk.exists(RESTORING_FILE)? {
         let _ = data_dir::remove_unused(driver, disk).await;
     }
     let disk = &**disk;
-    // A refused start may leave the reserve. The marker is written under a temporary name first.
+    // Two files do not count: the one that reserves disk space, which a refused start may leave, and the marker, also
+    // under the temporary name that it has while it is written.
     let is_leftover = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
     let is_empty = disk.list()?.iter().all(is_leftover);
+    // With the marker, all other files come from an earlier attempt.
     if !is_empty && !disk.exists(RESTORING_FILE)? {
         return Err(ForkError::NotEmpty);
     }
@@ -179,7 +185,8 @@ pub async fn restore(
     restore_with(disk, driver, node, snapshot, &|_| true).await
 }
 
-/// Restores like [`restore`], but keeps the list of clients only if `keeps_access` says so.
+/// Restores like [`restore`], but keeps the snapshot's access list (the clients that may connect) only if
+/// `keeps_access` returns true for it.
 ///
 /// # Errors
 /// See [`ForkError`].
@@ -200,12 +207,13 @@ pub async fn restore_with(
     restored
 }
 
-/// Removes all files but the marker.
+/// Removes the files of an unfinished restore. The marker stays.
 fn remove_attempt(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
     names.iter().filter(|name| *name != RESTORING_FILE).try_for_each(|name| disk.remove(name))
 }
 
+/// Writes the log and the state of the new cluster.
 async fn restore_files(
     disk: &Arc<dyn Disk>,
     driver: &Driver,
@@ -221,28 +229,33 @@ async fn restore_files(
         receiver.accept(number, chunk.into()).await?;
     }
     let received = receiver.finish().await?;
+
     let last = received.position();
     let cluster = received.cluster();
     let view = received.view();
     let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
+    // Version 0 is the list before its first change.
     let has_access_list = restored.access.version > 0;
     restored.keeps_access = !has_access_list || keeps_access(&restored.access);
-    let members = SavedMembership::of_snapshot(&received)?;
-    let missing_plan = missing_plan(&*view, cluster, &members)?;
+    let old_membership = SavedMembership::of_snapshot(&received)?;
+    let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
     drop(view);
 
+    // Make the empty log begin after the snapshot. A log allows a purge only up to its floor.
     log.set_purge_floor(last.index).await?;
     log.purge(last).await?;
     let membership = begin_log(driver, &log, last, missing_plan).await?;
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
-    // Deleting the list needs no log entry, because other nodes and backups start from a snapshot of this node.
+
+    // Deleting the access list needs no log entry, because other nodes and backups start from a snapshot
+    // of this node.
     let mut writes = BTreeMap::new();
     if !restored.keeps_access {
         writes.insert(keys::ACCESS_LIST.to_vec(), None);
     }
-    // The old membership may have another node with this id. A new node that gets a snapshot with the
-    // old membership would refuse this node.
+    // Apply the new membership right now, so that no snapshot has the old one. There, this node's id may belong to a
+    // different data directory, and a node that installed such a snapshot would refuse the calls of this one.
     state.commit(membership.position, writes, Some(membership));
     state.flush_memtable().await?;
     close(log, state).await;
@@ -264,8 +277,10 @@ impl RestoredSnapshot {
     }
 }
 
-/// Returns the first plan of the old cluster, if its data has none. Release 0.1.0 wrote no plan, but
-/// the new leader learns from it that the sessions belong to another cluster.
+/// Returns a membership plan (the record of the wanted members) for the old cluster, if its data has none, as in
+/// release 0.1.0.
+///
+/// The new leader needs such a plan to notice the fork: it ends the old sessions if the plan names a different cluster.
 fn missing_plan(
     view: &dyn StateView,
     cluster: [u8; 16],
@@ -280,7 +295,8 @@ fn missing_plan(
     Ok(Some(MembershipPlan::first(cluster, membership.members.keys())))
 }
 
-/// Gives the log the id of a new cluster, and appends a membership with only this node.
+/// Gives the log the id of a new cluster. After the entry `last`, appends a membership with only this node, and then
+/// the `missing_plan`. Returns that membership.
 async fn begin_log(
     driver: &Driver,
     log: &LogStore,
@@ -288,15 +304,16 @@ async fn begin_log(
     missing_plan: Option<MembershipPlan>,
 ) -> Result<state::Membership, ForkError> {
     let Identity { node, incarnation, .. } = log.identity();
-    // The leader adds its addresses.
+    // The node adds its addresses once it leads.
     let member = Member { incarnation, ..Member::default() };
-    let after = |count| LogPosition { index: last.index + count, ..last };
-    let (entry, membership) = only_member(after(1), node, member);
+    let after_last = |count| LogPosition { index: last.index + count, ..last };
+    let (entry, membership) = only_member(after_last(1), node, member);
     let mut entries = vec![entry];
     if let Some(plan) = missing_plan {
         let operations = vec![Operation::SetMembershipPlan(plan)];
+        // Time 0 does not set the replicated clock.
         let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
-        entries.push(LogEntry { position: after(2), kind: EntryKind::Normal, content });
+        entries.push(LogEntry { position: after_last(2), kind: EntryKind::Normal, content });
     }
     let new_cluster_id = driver.random();
     log.fork(new_cluster_id, entries).await?;

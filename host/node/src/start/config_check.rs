@@ -67,6 +67,7 @@ pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
         warn("security.file-only has no effect without security.identity");
     }
     let has_peers = cluster.peers != Cluster::default().peers;
+    // Seat 1 may be a cluster of one node, which needs no peers.
     if node.seat.is_some_and(|seat| seat > 1) && !has_peers {
         warn(
             "node.seat has no effect without [cluster.peers]: after a lost disk, the node would not find its cluster",
@@ -99,7 +100,7 @@ pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
 }
 
 /// Describes each entry of `http.origins` that can never match. `quorate config check` fails for these. A start only
-/// warns, because 0.1.2 started with them.
+/// warns, because release 0.1.2 started with them.
 pub fn impossible_origins(config: &Config) -> Vec<String> {
     let describe = |origin: &String| {
         format!(
@@ -112,6 +113,7 @@ pub fn impossible_origins(config: &Config) -> Vec<String> {
 
 /// Returns true if a browser can send this string in the header `Origin`.
 fn is_origin(text: &str) -> bool {
+    // Browsers send `null` for local files and sandboxed frames.
     let Some((scheme, host_and_port)) = text.split_once("://") else { return text == "null" };
     let is_forbidden = |character: char| {
         !character.is_ascii_graphic()
@@ -161,7 +163,8 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
     warnings
 }
 
-/// Returns true if this host does not have the address. Binds any free port, because the node may be using its own.
+/// Returns true if this host does not have the address. Binds any free port, because a running node has the configured
+/// one.
 fn is_foreign(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }

@@ -1,4 +1,6 @@
 //! Brings a node from its files to the point where it votes and receives entries.
+//!
+//! `RaftGroup::start` calls [`open_files`], and then [`start_consensus`].
 
 use std::sync::Arc;
 
@@ -29,48 +31,28 @@ pub(crate) struct OpenFiles {
     pub(crate) loader: Loader,
 }
 
-/// Opens the files, and applies the committed entries. A new node with a token first joins its cluster.
+/// Opens the files, and applies the committed entries. A new node with a join token first joins its cluster.
 pub(crate) async fn open_files(
     settings: &Settings,
     environment: &Environment,
 ) -> Result<OpenFiles, StartError> {
-    let Environment {
-        driver,
-        disk,
-        transport,
-        modules,
-        genesis,
-        metrics,
-        apply_status,
-        module_log,
-        ..
-    } = environment;
+    let Environment { driver, disk, modules, genesis, metrics, apply_status, module_log, .. } =
+        environment;
+    // The reserve is a file that holds back disk space. `look` creates or deletes it, depending on the free space. It
+    // returns the budget: the space that unflushed changes may take.
     let reserve = Reserve::new(Arc::clone(disk), settings.reserve_bytes);
     let disk_budget = reserve.look(Needs::default())?;
     let skips = Skips::open(&**disk)?;
     data_dir::check_markers(&**disk)?;
     data_dir::check_lost_entries(&**disk)?;
 
-    // A node that gets a new identity may have files from the time when it only waited for a cluster.
-    let admitted = seat::read_admission(&**disk)?.filter(|identity| identity.node == settings.node);
-    if admitted.is_some() || settings.join.is_some() {
-        data_dir::remove_unused(driver, disk).await?;
-    }
-    let is_new = !disk.exists(data_dir::LOG_FILE)?;
-    let expected = match (&settings.join, admitted) {
-        (Some(token), _) if is_new => {
-            let member = settings.member.clone();
-            let identity = join::join(driver, &**disk, &**transport, token, member).await?;
-            ExpectedIdentity::Identity(identity)
-        }
-        (None, Some(identity)) if is_new => ExpectedIdentity::Identity(identity),
-        _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
-    };
+    let expected = obtain_identity(settings, environment).await?;
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
     state.set_disk_budget(disk_budget);
+    // The log has the node's identity now, so remove the files that held it until then.
     join::forget_incarnation(&**disk)?;
     seat::forget_admission(&**disk)?;
-    // A node in a seat needs the first module only if it turns out to be a founder.
+    // A node in a seat needs the first module only if it turns out to form a new cluster.
     if log.identity().cluster == NO_CLUSTER && settings.seat.is_none() {
         genesis.check()?;
     }
@@ -96,7 +78,36 @@ pub(crate) async fn open_files(
     Ok(OpenFiles { log, reserve, applier, loader })
 }
 
-/// Takes part in the cluster, unless other nodes know that this one must not.
+/// Returns the identity with which the log is opened or created. A node without a log gets it in one of three ways:
+///
+/// - With a join token, it joins its cluster now.
+/// - A leader has admitted it to its *seat*, its stable position in the cluster. The node has saved the id that it got,
+///   and has restarted (`start/seat.rs`).
+/// - Otherwise it takes the id in `settings`, and belongs to no cluster yet.
+async fn obtain_identity(
+    settings: &Settings,
+    environment: &Environment,
+) -> Result<ExpectedIdentity, StartError> {
+    let Environment { driver, disk, transport, .. } = environment;
+    let admitted = seat::read_admission(&**disk)?.filter(|identity| identity.node == settings.node);
+    if admitted.is_some() || settings.join.is_some() {
+        // The node may have files from the time when it only waited for a cluster. These have its old identity.
+        data_dir::remove_unused(driver, disk).await?;
+    }
+    let is_new = !disk.exists(data_dir::LOG_FILE)?;
+    let expected = match (&settings.join, admitted) {
+        (Some(token), _) if is_new => {
+            let member = settings.member.clone();
+            let identity = join::join(driver, &**disk, &**transport, token, member).await?;
+            ExpectedIdentity::Identity(identity)
+        }
+        (None, Some(identity)) if is_new => ExpectedIdentity::Identity(identity),
+        _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
+    };
+    Ok(expected)
+}
+
+/// Takes part in the cluster, unless other nodes show that this one was removed or runs on a copy of its data.
 pub(crate) async fn start_consensus(
     settings: Settings,
     environment: &Environment,

@@ -40,7 +40,7 @@ pub enum StartError {
     Log(#[from] log::Error),
     #[error(transparent)]
     State(#[from] state::OpenError),
-    /// Entries are missing between the log and the state.
+    /// The state has applied entries beyond the end of the log.
     #[error(
         "state.redb has applied entry {applied}, but raft.redb ends at entry {last}. The files do \
          not belong together: put back those that this node wrote last"
@@ -78,6 +78,7 @@ pub enum StartError {
         /// Address of the other process for clients.
         address: String,
     },
+    /// The cluster has refused the token in `cluster.join`.
     #[error("cannot join the cluster: {reason}. `quorate cluster token` makes another token")]
     NotInvited { reason: String },
     /// The cluster goes on without this node.

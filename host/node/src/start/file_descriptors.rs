@@ -1,5 +1,5 @@
-//! Raises the limit of file descriptors, and divides it among the listeners. Keeps some descriptors that
-//! clients cannot use up.
+//! Raises the limit of file descriptors, and divides it among the listeners. Reserves some descriptors, so
+//! that clients cannot use up all of them.
 
 use quorate_http::ApiLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -15,6 +15,7 @@ const CONNECTIONS_MIN: usize = 16;
 /// Connections that the listeners may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
+    /// Connections on the ZeroMQ client port.
     pub(crate) clients: usize,
     /// `None` without `listen.http`.
     pub(crate) http: Option<ApiLimits>,
@@ -33,7 +34,8 @@ impl ConnectionLimits {
             http: config.listen.http.map(|_| http),
         };
         // A proxied connection has a socket on each side.
-        let proxied = config.listen.leader_proxy.map_or(0, |_| 2 * leader_proxy::CONNECTIONS_MAX);
+        let has_proxy = config.listen.leader_proxy.is_some();
+        let proxied = if has_proxy { 2 * leader_proxy::CONNECTIONS_MAX } else { 0 };
         let reserved = RESERVED + proxied;
         let wanted = configured.descriptors() + reserved;
         let descriptors = raise_limit(wanted);
@@ -48,7 +50,9 @@ impl ConnectionLimits {
                 allowed.clients
             );
         }
-        if let Some(http) = allowed.http.filter(|_| allowed.http != configured.http) {
+        if let Some(http) = allowed.http
+            && allowed.http != configured.http
+        {
             tracing::warn!(
                 configured = config.http.streams_max,
                 visitor_streams = config.http.visitors.then_some(http.visitor_streams),
@@ -67,7 +71,8 @@ impl ConnectionLimits {
         self.clients + self.http.map_or(0, ApiLimits::descriptors)
     }
 
-    /// Returns the limits that fit into `descriptors`. If both need more, HTTP gets two thirds.
+    /// Returns the limits that fit into `descriptors`. If there are too few for both ports, HTTP may take up to two
+    /// thirds, and the client port gets the rest.
     fn within(self, descriptors: usize) -> Self {
         let for_http = descriptors.saturating_sub(self.clients).max(descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
@@ -78,7 +83,9 @@ impl ConnectionLimits {
 
 /// Raises the limit towards `wanted`, and returns it.
 fn raise_limit(wanted: usize) -> usize {
-    let (mut limit, wanted) = (getrlimit(Resource::Nofile), wanted as u64);
+    // In an `Rlimit`, `None` means unlimited.
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = wanted as u64;
     if limit.current.is_some_and(|current| current < wanted) {
         let raised = Rlimit {
             current: Some(limit.maximum.map_or(wanted, |maximum| maximum.min(wanted))),
@@ -97,6 +104,8 @@ mod tests {
 
     #[test]
     fn clients_cannot_use_the_reserved_descriptors() {
+        // The connections that are allowed if `clients` are configured and `free` descriptors remain. 896 remain of the
+        // common limit of 1024.
         let fitting = |clients, free| ConnectionLimits { clients, http: None }.within(free).clients;
         assert_eq!(fitting(10_000, usize::MAX), 10_000);
         assert_eq!(fitting(10_000, 896), 896);

@@ -1,4 +1,6 @@
-//! Binds the addresses of the table `[listen]`.
+//! Binds the addresses of the configuration's table `[listen]`, for `Node::start`.
+//!
+//! There is a method for each port, named after those who connect to it. A port that is not configured gives `None`.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -22,19 +24,22 @@ use crate::leader_proxy::LeaderProxy;
 pub(crate) struct Listeners<'a> {
     pub(crate) config: &'a Config,
     pub(crate) driver: &'a Driver,
+    /// The certificates and keys of this node. `None` without encryption.
     pub(crate) identity: Option<&'a NodeIdentity>,
 }
 
 impl Listeners<'_> {
     pub(crate) fn nodes(&self) -> Result<Incoming, StartError> {
-        Incoming::bind(self.config.listen.raft.0).map_err(|error| unbound("nodes", error))
+        Incoming::bind(self.config.listen.raft.0).map_err(|error| bind_error("nodes", error))
     }
 
+    /// Binds the port that forwards each connection to the client port of the leader.
     pub(crate) fn leader_proxy(&self) -> Result<Option<LeaderProxy>, StartError> {
         let proxy = self.config.listen.leader_proxy.map(|address| LeaderProxy::bind(address.0));
-        proxy.transpose().map_err(|error| unbound("the leader proxy", error))
+        proxy.transpose().map_err(|error| bind_error("the leader proxy", error))
     }
 
+    /// Starts the ZeroMQ server, for at most `connections` clients.
     pub(crate) fn clients(
         &self,
         connections: usize,
@@ -55,19 +60,23 @@ impl Listeners<'_> {
         let tasks = driver.clone();
         let spawner = Spawner::new(move |task| drop(tasks.task(task)));
         ZmtpServer::bind(config.listen.client.0, options, security, spawner)
-            .map_err(|error| unbound("clients", error))
+            .map_err(|error| bind_error("clients", error))
     }
 
+    /// Starts the admin API.
     pub(crate) async fn operators(
         &self,
         state: &Arc<AdminState>,
     ) -> Result<HttpServer, StartError> {
-        let (address, own_name) = (self.config.listen.admin, self.config.admin_address());
-        let (router, identity) = (admin::router(Arc::clone(state)), self.identity.cloned());
+        let address = self.config.listen.admin;
+        let own_name = self.config.admin_address();
+        let router = admin::router(Arc::clone(state));
+        let identity = self.identity.cloned();
         let server = admin::serve(address, own_name.host(), router, identity, self.driver.clone());
-        server.await.map_err(|error| unbound("operators", format!("{address}: {error}")))
+        server.await.map_err(|error| bind_error("operators", format!("{address}: {error}")))
     }
 
+    /// Serves only metrics and health checks, without TLS.
     pub(crate) async fn monitoring(
         &self,
         state: &Arc<AdminState>,
@@ -76,9 +85,13 @@ impl Listeners<'_> {
         let own_name = self.config.admin_address();
         let router = admin::health_router(Arc::clone(state));
         let server = admin::serve(address, own_name.host(), router, None, self.driver.clone());
-        server.await.map(Some).map_err(|error| unbound("monitoring", format!("{address}: {error}")))
+        server
+            .await
+            .map(Some)
+            .map_err(|error| bind_error("monitoring", format!("{address}: {error}")))
     }
 
+    /// Starts the HTTP API. Also logs the settings that have no effect.
     pub(crate) async fn http_clients(
         &self,
         limits: Option<ApiLimits>,
@@ -97,6 +110,7 @@ impl Listeners<'_> {
             origins: config.http.origins.clone(),
             clients: match identity {
                 Some(identity) => identity.http_clients(config.security.plain_clients),
+                // Every request counts as a client without a name, which may do everything.
                 None => Arc::new(|_| Ok(None)),
             },
             clients_changed: match identity {
@@ -116,10 +130,10 @@ impl Listeners<'_> {
             stopping,
         };
         let serving = quorate_http::serve(options, driver.clone()).await;
-        serving.map(Some).map_err(|error| unbound("HTTP clients", format!("{address}: {error}")))
+        serving.map(Some).map_err(|error| bind_error("HTTP clients", format!("{address}: {error}")))
     }
 }
 
-fn unbound(what: &'static str, reason: impl Display) -> StartError {
+fn bind_error(what: &'static str, reason: impl Display) -> StartError {
     StartError::Bind { what, reason: reason.to_string() }
 }

@@ -39,6 +39,7 @@ async fn apply_range(log: &LogStore, applier: &Applier, range: Range<u64>) -> Re
             return Err(Fault::new(format!("entry {next} is missing in the log")));
         }
         for entry in piece {
+            // This wait and the one below let the flushes keep up, which limits the disk space and the memory in use.
             applier.state.wait_for_disk_budget().await;
             applier.replay(entry)?;
             next += 1;

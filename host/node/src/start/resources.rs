@@ -20,14 +20,18 @@ use crate::modules::{ModuleLog, ModuleLogLimiter};
 
 pub(crate) struct NodeResources {
     pub(crate) node: NodeId,
+    /// The data directory.
     pub(crate) disk: FileDisk,
+    /// The certificates and keys of this node. `None` without encryption.
     pub(crate) identity: Option<NodeIdentity>,
     pub(crate) engine: Arc<Engine>,
+    /// The limits and the first module, in case this node forms a new cluster.
     pub(crate) genesis: Arc<Genesis>,
     pub(crate) module_log: ModuleLog,
 }
 
 impl NodeResources {
+    /// `compiler` compiles modules in a child process. Without it, they are compiled in this process.
     pub(crate) async fn open(
         config: &Config,
         driver: &Driver,
@@ -44,13 +48,17 @@ impl NodeResources {
         }
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
-        if !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none() {
+        let forms_cluster =
+            !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none();
+        if forms_cluster {
             // Do not create a data directory if its first module cannot be used.
             genesis.check()?;
         }
         let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
         let seat = config.node.seat;
+        // Without a configured id, the data directory has it. A new node starts with the number of its seat (its stable
+        // position in the cluster), or as node 1.
         let node = match (config.node_id(), seat) {
             (Some(node), _) => node,
             (None, Some(seat)) => id_in_seat(&disk, seat)?,
@@ -65,9 +73,10 @@ impl NodeResources {
         if config.security.file_only {
             identity = identity.map(NodeIdentity::with_file_only);
         }
-        let code = disk.path().join("code");
-        let cache = FileCache::open(&code).map_err(|error| StartError::DataDir {
-            reason: format!("{}: {error}", code.display()),
+        // The cache of compiled modules.
+        let cache_dir = disk.path().join("code");
+        let cache = FileCache::open(&cache_dir).map_err(|error| StartError::DataDir {
+            reason: format!("{}: {error}", cache_dir.display()),
         })?;
         let engine = Arc::new(engine.with_cache(cache));
         Ok(Self { node, disk, identity, engine, genesis, module_log })

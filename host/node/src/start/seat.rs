@@ -1,8 +1,9 @@
 //! Finds the id with which a node in a seat starts.
 //!
 //! A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory. A node without
-//! data first runs with the number of its seat as its id, because it may be a founder. If it finds a cluster instead,
-//! the leader *admits* it with a new id. The node saves this identity in a file, and starts again.
+//! data first runs with the number of its seat as its id, because it may be among the first nodes of a new
+//! cluster. If it finds a cluster instead, the leader *admits* it with a new id. The node saves this identity in a
+//! file, and starts again.
 //!
 //! Nothing is lost by that restart: the node has not belonged to a cluster yet, so its files have no votes or entries.
 
@@ -17,7 +18,7 @@ use super::error::StartError;
 use crate::context::NO_CLUSTER;
 
 /// Holds the admitted identity until the log has it. The content is `NODE CLUSTER INCARNATION`, the last two in
-/// hexadecimal.
+/// hexadecimal. The incarnation is the random id of the data directory.
 const ADMITTED_FILE: &str = "admitted";
 
 /// Returns the id with which the node of a seat starts in this data directory.

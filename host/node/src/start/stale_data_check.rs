@@ -2,7 +2,7 @@
 //!
 //! A copy of a data directory has the identity of the original node. If both voted, they could elect a
 //! leader without a majority. An old copy that replaces the original has forgotten votes and log entries.
-//! A node checks this before it takes part, and again and again while it runs.
+//! A node checks this before it takes part, and periodically while it runs (`tasks/contact.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +58,8 @@ pub(crate) fn log_end(log: &LogStore) -> DurableLogEnd {
     DurableLogEnd { term: log.vote().map_or(0, |vote| vote.term), entries: log.bounds().end }
 }
 
-/// Checks the answers of other processes.
+/// Checks the answers of other processes. `found` is the end of this node's log. An answer's `held` is the end that
+/// this node has acknowledged to that process.
 ///
 /// # Errors
 /// [`StartError::RunsElsewhere`] if another process answers as this node. [`StartError::OlderCopy`] if this
@@ -93,8 +94,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Asks all members before this node takes part. This process cannot answer, because it refuses calls
-/// until then.
+/// Asks all members before this node takes part. This process refuses calls until then, so it cannot
+/// answer itself and be taken for a copy.
 ///
 /// # Errors
 /// Those of [`check`], and [`StartError::Superseded`] if a member has begun a new cluster.
@@ -117,7 +118,8 @@ pub(crate) async fn check_at_start(
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
     check(local_node, log_end(log), &answers)?;
     let Some(node) = repaired_member(local_node, &members, &answers) else { return Ok(()) };
-    // This node may be the repaired one. Then its log has a newer membership than its state.
+    // A former member is in a different cluster now. But perhaps `quorate repair quorum` has moved this node, and not
+    // that member. This node's log then has a new membership, which its state has not applied yet.
     let first_unapplied = state.applied().map_or(0, |last| last.index + 1);
     let unapplied = log.read(first_unapplied..u64::MAX).await?;
     if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {

@@ -2,6 +2,8 @@
 //!
 //! The task polls the state instead of watching applied entries. That way it also notices a list that arrives in a
 //! snapshot. It flushes each version to disk, so that a revocation survives a crash.
+//!
+//! The list has the admitted and the revoked keys. Each change raises its version, which starts at 0.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +52,7 @@ impl FollowedAccess {
     }
 }
 
-/// Returns only if the state cannot be read.
+/// Waits until the node has joined, and then sends each new version to `list`. Ends only if the state cannot be read.
 async fn publish_versions(
     node: &NodeContext,
     list: &watch::Sender<Option<Arc<AccessList>>>,
@@ -85,8 +87,8 @@ fn is_joining(node: &NodeContext) -> Result<bool, Fault> {
 
 /// Flushes the state after each change of the list.
 ///
-/// The log does not always record that its last entries are committed. Without a flush, a node that restarts
-/// and finds no leader would admit a revoked key again.
+/// After a crash, a node applies only the entries that it knows to be committed, and its log does not always record
+/// that for the last ones. Without a flush, a node that restarts and finds no leader could admit a revoked key again.
 async fn flush_versions(
     node: &NodeContext,
     mut list: watch::Receiver<Option<Arc<AccessList>>>,
@@ -95,8 +97,11 @@ async fn flush_versions(
     while list.changed().await.is_ok() {
         // Version 0 is the empty list, before the first change.
         let version = list.borrow_and_update().as_ref().map_or(0, |list| list.version);
+        if version == 0 {
+            continue;
+        }
         // A failed flush needs no handling here, because it stops the node.
-        if version > 0 && node.state.flush_memtable().await.is_ok() {
+        if node.state.flush_memtable().await.is_ok() {
             flushed_version.send_replace(version);
         }
     }

@@ -1,4 +1,4 @@
-//! Calls all other members about once a second, whoever leads.
+//! The task that calls all other members about once a second, on leaders and followers alike.
 //!
 //! The node always tells them its addresses, because its own copy of the membership may be outdated. Their answers
 //! show:
@@ -51,6 +51,9 @@ impl Contact {
         }
     }
 
+    /// Calls the other members once, records who has answered, and tells them the addresses of this node. Pauses for
+    /// [`PAUSE`] before it checks the answers against this node's log.
+    ///
     /// # Errors
     /// If the answers show that this node must stop.
     async fn round(&mut self) -> Result<(), StartError> {
@@ -67,7 +70,8 @@ impl Contact {
         self.announce(&answers).await;
         self.record_other_clusters(&answers);
 
-        // The log may take a moment to show a snapshot that this node has acknowledged.
+        // The answers say how much of the log this node has acknowledged. If it has just acknowledged a snapshot, its
+        // log may not show that yet, and would look like an outdated copy. So pause first.
         self.node.driver.sleep(PAUSE).await;
         let log_end = stale_data_check::log_end(&self.node.log);
         stale_data_check::check(&self.node.local_node, log_end, &answers)
@@ -83,8 +87,8 @@ impl Contact {
     /// Fails if `quorate repair quorum` has made a member the first node of a new cluster. The same check runs when
     /// this node starts, but misses a member that starts at the same time, or later.
     ///
-    /// A member that this node has already met does not count. That repair happened next to a running node, so it may
-    /// be a mistake. It is only recorded as a sighting of another cluster.
+    /// This node does not stop for a member that it has already met. Somebody has then repaired that member while this
+    /// node was running, which may be a mistake. [`Contact::record_other_clusters`] reports that case.
     fn check_not_superseded(&self, answers: &Answers) -> Result<(), StartError> {
         let mut unmet = self.node.consensus.members();
         unmet.retain(|node, _| !self.met.contains(node));
@@ -106,7 +110,8 @@ impl Contact {
         }
     }
 
-    /// Returns the configured seats without a member. Another repair or restore may have started a cluster there.
+    /// Returns the addresses of the configured seats (stable positions, `node.seat`) without a member. A repair or
+    /// restore may have started a different cluster there.
     fn empty_seats(&self) -> Addresses {
         let NodeContext { settings, consensus, .. } = &self.node;
         if settings.seat.is_none() {
@@ -131,6 +136,7 @@ impl Contact {
         let mut addresses = self.empty_seats();
         addresses.extend(self.former_addresses.clone());
         for (node, member) in &other_members {
+            // Try both the address that the member has told this node last, and the one in the membership.
             let announced = self.announced.newest(*node, member);
             addresses.insert(announced.raft, *node);
             addresses.insert(member.raft.clone(), *node);
@@ -159,7 +165,7 @@ impl Contact {
     async fn announce(&self, answers: &Answers) {
         let NodeContext { local_node, transport, settings, driver, .. } = &self.node;
         let own = Member { incarnation: local_node.name().incarnation, ..settings.member.clone() };
-        // This node may be the leader.
+        // Also record the addresses here: if this node leads, it writes them into the membership.
         self.announced.heard(self.node.id(), own.clone(), driver.now());
         let members = answers.iter().filter(|(_, answer)| {
             answer.cluster == local_node.cluster() && answer.name.node != self.node.id()

@@ -7,18 +7,18 @@ use quorate_core::state::Fault;
 use crate::context::NodeContext;
 use crate::data_dir::LOG_FILE;
 
-/// Pause between two looks at the writes of the log.
+/// Pause between two rounds of [`watch_log`].
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two scrubs of the state.
 const SCRUB_PAUSE: Duration = Duration::from_secs(600);
-/// A disk that completes no write during so many rounds has failed: 30 s.
+/// A disk that completes no write during this many rounds has failed: 30 s.
 const STALLED_ROUNDS_MAX: u32 = 60;
-/// Pause between two checks of the free disk space. The reserve must have room for the writes of
-/// this time.
+/// Pause between two checks of the free disk space. The reserve, a file that is deleted before the disk is
+/// full, must be large enough for the writes during one pause.
 const DISK_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Reads `state.redb` again and again, at a limited rate, so that damage is found while other nodes
-/// still have the data. The node fails if there is any.
+/// Reads all of `state.redb` periodically, at a limited rate, so that damage is found while other nodes
+/// still have the data. Any damage fails the node.
 pub(crate) async fn scrub(node: NodeContext) {
     loop {
         node.driver.sleep(SCRUB_PAUSE).await;
@@ -32,11 +32,13 @@ pub(crate) async fn scrub(node: NodeContext) {
 }
 
 /// Fails the node if its disk hangs. A leader would otherwise go on, and could never store its data.
-/// Counts rounds, because a process that is paused does not write either.
+/// Counts rounds instead of time, so that a process that was suspended does not blame its disk.
 pub(crate) async fn watch_log(node: NodeContext) {
-    let (mut last, mut rounds) = (None, 0);
+    let mut last = None;
+    let mut rounds = 0;
     while rounds < STALLED_ROUNDS_MAX {
         node.driver.sleep(ROUND_PAUSE).await;
+        // The number of the last durable write, if later writes are waiting. It stays the same while the disk hangs.
         let waits_after = node.log.waits_after();
         rounds = if waits_after.is_some() && waits_after == last { rounds + 1 } else { 0 };
         last = waits_after;
@@ -48,6 +50,7 @@ pub(crate) async fn watch_log(node: NodeContext) {
 pub(crate) async fn watch_free_space(node: NodeContext) {
     loop {
         node.driver.sleep(DISK_CHECK_PAUSE).await;
+        // `look` measures the free space, and returns how much of it the unflushed changes may need.
         let (reserve, state) = (node.reserve.clone(), node.state.clone());
         let check =
             move || reserve.look(state.disk_needs()?).map(|budget| state.set_disk_budget(budget));

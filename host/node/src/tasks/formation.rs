@@ -6,7 +6,8 @@
 //!
 //! A node without data may also be a member that has lost its disk, and that must not form a second cluster. So:
 //!
-//! - A node in a seat first looks for an existing cluster, and asks it for its seat (`seat`).
+//! - A node in a *seat*, a stable position that outlives its data, first looks for an existing cluster, and asks to
+//!   be admitted to that seat (`formation/seat.rs`).
 //! - With `cluster.form = false`, a node forms a cluster only when an operator runs `quorate cluster form`.
 //! - A node that is alone in its configuration has nobody to ask, although its cluster may have grown. So it first
 //!   listens for calls from such a cluster. If one arrives, even after it has formed its own, the node stops.
@@ -34,13 +35,16 @@ use crate::data_dir::{SECOND_CLUSTER, SECOND_CLUSTER_FILE};
 
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// Interval at which `quorate cluster form` looks if this node has joined the new cluster.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time beyond the election timeout for which a single node listens before it forms a cluster.
 const LISTENING_MARGIN: Duration = Duration::from_millis(500);
-/// The reason why there is no cluster is logged once in this many rounds.
+/// The reason why there is no cluster is logged at this interval, in rounds.
 const ROUNDS_PER_LOG_LINE: u32 = 25;
 /// Pause of a node that waits for its seat, or for an operator.
 const WAITING_PAUSE: Duration = Duration::from_secs(1);
 
+/// The reason that a node shows while it waits for `quorate cluster form`.
 const AWAITS_COMMAND: &str = "it has no data, and cluster.form is false. `quorate cluster form` starts a new, \
     empty cluster. If there was a cluster, see docs/recovery.md";
 
@@ -51,8 +55,8 @@ pub struct Formation {
     genesis: Arc<Genesis>,
     /// Hash of this node's table `[genesis]`. It must be the same on all nodes.
     pub(crate) genesis_hash: [u8; 32],
-    /// If a cluster has a member at the address of this node, it has called by this time. Until then, neither the
-    /// command nor a node without peers forms a cluster.
+    /// An existing cluster with a member at this node's address would have called by this time. So a node without
+    /// peers forms no cluster earlier, and neither does `quorate cluster form`.
     listens_until: Instant,
     /// Set when a leader has given this node a new id for its seat.
     is_admitted: Arc<watch::Sender<bool>>,
@@ -76,7 +80,7 @@ pub enum Obstacle {
     Configuration(String),
     /// A node belongs to a cluster.
     Cluster(String),
-    /// The node with the lowest id has not confirmed the command.
+    /// The first founder has refused `quorate cluster form`, or has not answered it.
     Unconfirmed(String),
 }
 
@@ -114,13 +118,14 @@ impl Formation {
         if !settings.may_form {
             self.show_obstacle(Some(AWAITS_COMMAND.to_owned()));
         }
-        // Once others have joined, this cluster is clearly intended.
+        // The loop goes on after the cluster is formed, because the other cluster may call late. It ends once other
+        // nodes have joined, which shows that the operator wants this cluster.
         while self.node.consensus.members().len() <= 1 {
             if other_cluster.ever().is_some() {
                 return self.stop_for_other_cluster().await;
             }
             let may_form_now = settings.may_form && driver.now() >= self.listens_until;
-            // `quorate cluster form` may have been interrupted after it saved the id of the cluster.
+            // With a saved cluster id, `form` returns at once, or finishes an interrupted `quorate cluster form`.
             if may_form_now || self.node.has_cluster() {
                 self.form().await;
             }
@@ -141,12 +146,16 @@ impl Formation {
     }
 
     /// Returns when this node belongs to a cluster, or has got a new id for its seat.
+    ///
+    /// In each round, a node in a seat first looks for an existing cluster. If there is none, the node tries to form
+    /// one, unless it must wait for an operator.
     async fn form(&self) {
         let NodeContext { settings, driver, .. } = &self.node;
         let mut rounds = 0;
         let mut last_obstacle = None;
         while !self.is_formed().await {
             let has_cluster = self.node.has_cluster();
+            // Says why there is no cluster. It begins with the errors of the peers that have not answered.
             let mut reasons = Vec::new();
             if !has_cluster && let Some(seat) = settings.seat {
                 match seat::search(&self.node, seat).await {
@@ -155,7 +164,7 @@ impl Formation {
                         return;
                     }
                     Search::Waiting(reason) => {
-                        self.wait(format!("it waits for seat {seat}: {reason}")).await;
+                        self.show_and_pause(format!("it waits for seat {seat}: {reason}")).await;
                         continue;
                     }
                     Search::NoCluster { errors } => reasons = errors,
@@ -163,7 +172,7 @@ impl Formation {
             }
             if !has_cluster && !settings.may_form {
                 reasons.push(AWAITS_COMMAND.to_owned());
-                self.wait(reasons.join("; ")).await;
+                self.show_and_pause(reasons.join("; ")).await;
                 continue;
             }
 
@@ -171,12 +180,14 @@ impl Formation {
                 break;
             };
             rounds += 1;
+            // Log a mistake in the configuration at once, and any other obstacle only now and then.
             let is_new_mistake = matches!(obstacle, Obstacle::Configuration(_))
                 && last_obstacle.as_ref() != Some(&obstacle);
             if is_new_mistake || rounds % ROUNDS_PER_LOG_LINE == 0 {
                 tracing::warn!("the cluster is not formed yet: {obstacle}");
             }
             last_obstacle = Some(obstacle);
+            // The node no longer waits for a seat or an operator, so clear the reason of an earlier round.
             self.show_obstacle(None);
             driver.sleep(ROUND_PAUSE).await;
         }
@@ -188,7 +199,7 @@ impl Formation {
         *self.node.health_signs.obstacle.lock() = reason;
     }
 
-    async fn wait(&self, reason: String) {
+    async fn show_and_pause(&self, reason: String) {
         self.show_obstacle(Some(reason));
         self.node.driver.sleep(WAITING_PAUSE).await;
     }
@@ -212,6 +223,7 @@ impl Formation {
         }
         let (first, address) = match settings.peers.first_key_value() {
             Some(first_founder) if !self.is_first() => first_founder,
+            // This node is the first founder, or has no peers.
             _ => {
                 self.form_on_command().await?;
                 return Ok(true);
@@ -221,10 +233,10 @@ impl Formation {
         self.ask_founders(Cause::Command).await?;
         let formed = ask_to_form(local_node, &**transport, *first, address).await;
         formed.map_err(|error| Obstacle::Unconfirmed(format!("node {first}: {error}")))?;
-        // A repeated command must find this node in the cluster.
+        // Wait until the new leader has called, so that a repeated command finds this node in the cluster.
         let deadline = driver.now() + settings.timing.election_max;
         while !self.node.has_cluster() && driver.now() < deadline {
-            driver.sleep(ROUND_PAUSE / 10).await;
+            driver.sleep(JOIN_POLL_INTERVAL).await;
         }
         Ok(true)
     }
@@ -236,14 +248,16 @@ impl Formation {
         if self.is_formed().await { Ok(()) } else { self.try_to_form(Cause::Command).await }
     }
 
-    /// Returns true if this node has nobody to ask.
+    /// Returns true if this node has nobody to ask. A node in a seat need not be among the peers, so a single peer may
+    /// be a different node, which it can ask.
     fn is_alone(&self) -> bool {
         let settings = &self.node.settings;
         settings.peers.len() <= 1 && (settings.seat.is_none() || self.is_first())
     }
 
-    /// Returns true if this node belongs to a cluster. The first node may have stopped after it had
-    /// saved the id of the cluster, and before it initialised Raft. Then it must do that now.
+    /// Returns true if this node belongs to a cluster, and has nothing left to do for it.
+    ///
+    /// The first founder saves the cluster id, and then initialises Raft. If it has stopped in between, this is false.
     async fn is_formed(&self) -> bool {
         self.node.has_cluster() && (!self.is_first() || self.node.consensus.is_initialized().await)
     }
@@ -254,7 +268,8 @@ impl Formation {
         lowest.is_some_and(|lowest| *lowest == self.node.id())
     }
 
-    /// Returns true if `cluster` is the id of a cluster that another node has formed.
+    /// Returns true if `cluster` is the id of a cluster that another node has formed. A cluster's id is the
+    /// *incarnation* of its first founder: the random id of that node's data directory.
     fn is_other_cluster(&self, cluster: [u8; 16]) -> bool {
         cluster != NO_CLUSTER && cluster != self.node.local_node.name().incarnation
     }
@@ -277,7 +292,7 @@ impl Formation {
             let answer =
                 answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
             if self.is_other_cluster(answer.cluster) {
-                // This node may join that cluster in a moment.
+                // The first founder may just have formed that cluster, and then it calls this node in a moment.
                 let advice = match settings.seat {
                     Some(_) => "This node asks it for its seat",
                     None => {
@@ -291,7 +306,8 @@ impl Formation {
             let member = self.check_founder(*peer, address, answer);
             members.insert(*peer, member.map_err(Obstacle::Configuration)?);
         }
-        // A call from another cluster rules out forming one for good, unless an operator asks for it later.
+        // If another cluster has ever called this node, the node never forms one by itself. An operator's command is
+        // refused only if that call was recent.
         let sighting = match cause {
             Cause::Configuration => other_cluster.ever(),
             Cause::Command => other_cluster.recent(driver.now()),

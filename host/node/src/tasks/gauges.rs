@@ -1,4 +1,6 @@
-//! Updates the metrics that show a present value, such as the commit index or the size of a file.
+//! Updates the metrics that show a current value, such as the commit index or the size of a file.
+//!
+//! The maintenance task calls [`Gauges::update`] twice a second.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,24 +24,25 @@ pub(crate) struct Gauges {
 
 impl Gauges {
     pub(super) async fn update(&mut self, node: &NodeContext) {
-        self.measure_raft_and_state(node);
+        self.measure_raft(node);
+        measure_state(node);
         measure_background_work(node).await;
         measure_files(node).await;
     }
 
-    fn measure_raft_and_state(&mut self, node: &NodeContext) {
+    fn measure_raft(&mut self, node: &NodeContext) {
         let status = node.consensus.status();
         let metrics = &node.metrics;
-        let gauge = |index: Option<u64>| i64::try_from(index.unwrap_or(0)).unwrap_or(i64::MAX);
         metrics.is_learner.set(i64::from(status.role == RaftRole::Learner));
-        metrics.raft_term.set(gauge(Some(status.term)));
-        metrics.raft_last_log_index.set(gauge(status.last_log_index));
-        metrics.raft_commit_index.set(gauge(status.committed_index));
-        metrics.raft_applied_index.set(gauge(status.applied_index));
+        metrics.raft_term.set(gauge_value(status.term));
+        metrics.raft_last_log_index.set(gauge_value(status.last_log_index.unwrap_or(0)));
+        metrics.raft_commit_index.set(gauge_value(status.committed_index.unwrap_or(0)));
+        metrics.raft_applied_index.set(gauge_value(status.applied_index.unwrap_or(0)));
         let last = status.last_log_index.unwrap_or(0);
-        // Only the leader has values, and only for the present members.
+        // Only the leader knows the lag, and only of the current members. Remove the metrics of all others.
         let peers: BTreeSet<NodeId> = status.replicated.keys().copied().collect();
-        for peer in std::mem::replace(&mut self.measured_peers, peers) {
+        let previous_peers = std::mem::replace(&mut self.measured_peers, peers);
+        for peer in previous_peers {
             if !status.replicated.contains_key(&peer) {
                 metrics.raft_replication_lag.remove(&Peer { peer });
             }
@@ -47,23 +50,32 @@ impl Gauges {
         for (peer, matched) in &status.replicated {
             let lag = last.saturating_sub(matched.unwrap_or(0));
             let label = Peer { peer: *peer };
-            metrics.raft_replication_lag.get_or_create(&label).set(gauge(Some(lag)));
+            metrics.raft_replication_lag.get_or_create(&label).set(gauge_value(lag));
         }
-        let view = node.state.view();
-        if let Ok(meta) = query::meta(&*view) {
-            metrics.sessions_active.set(gauge(Some(meta.sessions)));
-            let is_at_limit =
-                query::limits(&*view).is_ok_and(|limits| meta.sessions >= limits.sessions_max);
-            node.health_signs.has_sessions_max.store(is_at_limit, Ordering::Relaxed);
-        }
-        if let Ok(Some(active)) = query::active_module(&*view) {
-            metrics.set_module(&ModuleInfo {
-                name: active.manifest.name,
-                version: active.manifest.version,
-                hash: active.hash.to_string(),
-                state_version: active.manifest.state_version,
-            });
-        }
+    }
+}
+
+/// Gauges are signed, so a larger number is capped.
+fn gauge_value(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// Shows the sessions and the active module. Also tells the health verdict whether the sessions are at their limit.
+fn measure_state(node: &NodeContext) {
+    let view = node.state.view();
+    if let Ok(meta) = query::meta(&*view) {
+        node.metrics.sessions_active.set(gauge_value(meta.sessions));
+        let is_at_limit =
+            query::limits(&*view).is_ok_and(|limits| meta.sessions >= limits.sessions_max);
+        node.health_signs.has_sessions_max.store(is_at_limit, Ordering::Relaxed);
+    }
+    if let Ok(Some(active)) = query::active_module(&*view) {
+        node.metrics.set_module(&ModuleInfo {
+            name: active.manifest.name,
+            version: active.manifest.version,
+            hash: active.hash.to_string(),
+            state_version: active.manifest.state_version,
+        });
     }
 }
 
@@ -72,6 +84,7 @@ async fn measure_background_work(node: &NodeContext) {
     let view: Arc<dyn StateView> = node.state.view();
     let modules = Arc::clone(&node.modules);
     let count = move || -> Result<u64, Fault> {
+        // Each table with work left has one timer.
         let busy_tables = background::timers(&*view)?.len() as u64;
         if busy_tables == 0 {
             return Ok(0);
@@ -86,7 +99,7 @@ async fn measure_background_work(node: &NodeContext) {
         Ok(activities.iter().flat_map(|table| &table.work).map(TableWork::rows_left).sum())
     };
     if let Ok(rows) = node.driver.blocking(count).await {
-        node.metrics.module_background_rows.set(i64::try_from(rows).unwrap_or(i64::MAX));
+        node.metrics.module_background_rows.set(gauge_value(rows));
     }
 }
 

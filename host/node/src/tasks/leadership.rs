@@ -1,4 +1,6 @@
-//! Transfers leadership to another node.
+//! Transfers leadership to another node: when this one stops, leaves the cluster, or is not fit to lead.
+//!
+//! A node is *fit* if it has enough disk space, and is not *drained*: no operator has told it to avoid leading.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +23,7 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     let answering = node.consensus.status().answering;
     fit_voters
         .retain(|peer, report| report.has_room && !report.is_drained && answering.contains(peer));
-    // A transfer without a majority would fail.
+    // A transfer without a majority would fail. `catch_up` checks that a majority still confirms this leader.
     if fit_voters.is_empty() || health::catch_up(node).await.is_err() {
         return;
     }
@@ -38,9 +40,10 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
 }
 
 /// Waits until some of the `peers` have all entries that are committed now, and returns these peers.
-/// Returns an empty set after [`COPY_HEARTBEATS_MAX`].
+/// Returns an empty set after [`COPY_HEARTBEATS_MAX`] heartbeat intervals.
 ///
-/// A node that lacks a committed entry cannot win an election. Commands would wait until the transfer has expired.
+/// A node that lacks a committed entry cannot win an election. A transfer to such a node would only hold up all
+/// commands until it expires.
 pub(crate) async fn wait_for_successors(
     node: &NodeContext,
     peers: &BTreeSet<NodeId>,
@@ -63,7 +66,7 @@ pub(super) fn transfer_time(node: &NodeContext) -> Duration {
 }
 
 /// Transfers leadership to the voter with the newest log among those that `may_lead`. Prefers
-/// voters that answer. Returns false if another node should lead, and none does after `time_max`.
+/// voters that answer. Returns true if this node does not lead, or if a different one leads within `time_max`.
 pub(crate) async fn transfer(
     node: &NodeContext,
     time_max: Duration,

@@ -1,4 +1,7 @@
 //! Raises the feature levels of the cluster after an upgrade of all nodes (docs/reference/compatibility.md).
+//!
+//! A *feature level* is the version of the behaviour that all nodes share. There are two: `core` for the state machine,
+//! and `engine` for WebAssembly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use crate::context::NodeContext;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Pause between two attempts of a takeover, for which clients wait.
+/// Pause between two attempts while a new leader takes over. It is short, because clients are waiting.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(50);
 /// Time for the answer of a member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -41,17 +44,23 @@ impl LevelUpgrader {
 
     /// Makes one attempt. Members for which `is_lost` is true will never return, so they are not asked.
     pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
-        // If nodes differ, the new release may be the cause. Operators must be able to go back.
-        if !self.node.consensus.leadership().is_leader
-            || self.node.apply_status.consistency_checks().forbids_serving()
-            || self.node.reserve.is_low()
-        {
+        if !self.node.consensus.leadership().is_leader {
+            return Ok(());
+        }
+        // If the data of the nodes differs, the new release may be the cause. Then keep the levels, so that operators
+        // can still downgrade.
+        if self.node.apply_status.consistency_checks().forbids_serving() {
+            return Ok(());
+        }
+        if self.node.reserve.is_low() {
             return Ok(());
         }
         let own = query::supported_levels(&*self.node.modules);
         let current = query::levels(&*self.node.state.view())?;
         // Below `levels::COMMON`, the gateway raises the level itself, when a new leader takes over.
-        if current.core < levels::COMMON || higher_levels(current, [own]).is_none() {
+        let is_left_to_gateway = current.core < levels::COMMON;
+        let supports_higher_levels = higher_levels(current, [own]).is_some();
+        if is_left_to_gateway || !supports_higher_levels {
             return Ok(());
         }
         let members = self.node.consensus.members();
@@ -64,7 +73,7 @@ impl LevelUpgrader {
                 return Ok(());
             }
         };
-        // A new member was not asked.
+        // If the members have changed meanwhile, a new one may not have been asked.
         if self.node.consensus.members() != members {
             return Ok(());
         }
@@ -81,6 +90,8 @@ impl LevelUpgrader {
 }
 
 impl MemberLevels for LevelUpgrader {
+    /// Returns the highest core level that all members support, or `None` if one does not answer in time. The gateway
+    /// calls this when a new leader takes over.
     fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>> {
         let Self { node, announced } = self;
         // A member of a new cluster may answer only after it has heard from the leader.
@@ -102,7 +113,7 @@ impl MemberLevels for LevelUpgrader {
     }
 }
 
-/// Checks that nodes support the levels of the cluster. One that does not would stop soon after it got
+/// Checks that nodes support the levels of the cluster. A node that does not would stop soon after it got
 /// a vote.
 ///
 /// # Errors
@@ -162,7 +173,8 @@ async fn ask(
     join_all(answers).await.into_iter().collect()
 }
 
-/// Returns the levels that all `supported` levels include, if they are higher than `current`.
+/// Returns the highest levels that all members support, but never less than `current`. `supported` has an item for each
+/// member. Returns `None` if neither level would rise.
 fn higher_levels(
     current: FeatureLevels,
     supported: impl IntoIterator<Item = FeatureLevels>,
@@ -185,6 +197,7 @@ mod tests {
     #[test]
     fn levels_rise_to_those_of_all_voters_and_never_fall() {
         let at = |core, engine| FeatureLevels { core, engine };
+        // The levels of the cluster, those that each member supports, and the expected new levels.
         for (current, supported, next) in [
             (at(1, 1), vec![at(1, 1), at(1, 1)], None),
             (at(1, 1), vec![at(2, 3), at(2, 2)], Some(at(2, 2))),

@@ -1,4 +1,7 @@
-//! Purges the log when it exceeds `log-keep`.
+//! Purges old entries when the log exceeds the setting `raft.log-keep`. The maintenance task calls this twice a second.
+//!
+//! A leader keeps the entries that a slow follower needs, but only up to a limit. Beyond it, the leader *refuses* to
+//! send that follower old entries, purges them, and sends a snapshot instead.
 
 use std::sync::atomic::Ordering;
 
@@ -13,23 +16,25 @@ const FOLLOWER_LOG_FACTOR: u64 = 4;
 /// Assumed size of an entry until the node has written one.
 const DEFAULT_ENTRY_BYTES: u64 = 512;
 
-/// Purges the log, if it is too long.
+/// Purges the log, if it is too long. `kept_log` tells the network which followers to refuse.
 pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
     let status = node.consensus.status();
     let Some(flushed) = node.state.durable_applied().map(|flushed| flushed.index) else {
         return;
     };
+    // Only flushed entries may be purged.
     if let Err(error) = node.log.set_purge_floor(flushed).await {
         return node.failure.set(Fault::new(error.to_string()));
     }
-    let (bounds, stats) = (node.log.bounds(), node.log.stats());
-    let written = stats.entries.load(Ordering::Relaxed);
+    let bounds = node.log.bounds();
+    let stats = node.log.stats();
+    let entries_written = stats.entries.load(Ordering::Relaxed);
+    let bytes_written = stats.bytes.load(Ordering::Relaxed);
     let matched = status.replicated.values().map(|matched| matched.unwrap_or(0));
     let facts = LogFacts {
         first: bounds.first,
         end: bounds.end,
-        entry_bytes: (stats.bytes.load(Ordering::Relaxed).checked_div(written))
-            .unwrap_or(DEFAULT_ENTRY_BYTES),
+        entry_bytes: bytes_written.checked_div(entries_written).unwrap_or(DEFAULT_ENTRY_BYTES),
         bytes_max: node.settings.log_keep_bytes.min(node.reserve.log_bytes_max()),
         entries_min: node.settings.tuning.log_entries_kept_min,
         flushed,
@@ -39,8 +44,8 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         has_committed: status.has_committed,
     };
     let purge = facts.purge();
-    // Set this in every round. A follower is refused only while the purge that leads to its snapshot is
-    // under way. Otherwise it would get neither entries nor a snapshot.
+    // Set this in every round, also to 0. A follower gets a snapshot only once the entries that it needs are purged. If
+    // it were still refused without a purge, it would get neither entries nor a snapshot.
     kept_log.begins_at(purge.map_or(0, |purge| purge.kept_for_followers));
     let Some(Purge { up_to, .. }) = purge else {
         return;
@@ -61,17 +66,19 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
 /// Everything that decides how far the log is purged.
 #[derive(Debug, Clone, Copy)]
 struct LogFacts {
+    /// Index of the first entry.
     first: u64,
     /// Index after the last entry.
     end: u64,
     /// Average size of an entry.
     entry_bytes: u64,
-    /// `log-keep`.
+    /// `log-keep`, or less if the disk is low on space.
     bytes_max: u64,
+    /// A purge for size leaves at least this many entries.
     entries_min: u64,
     /// Last entry whose effects are in `state.redb`.
     flushed: u64,
-    /// Newest flushed entry with a skipped operation.
+    /// Newest flushed entry with an operation that `quorate repair skip` has skipped.
     skipped: Option<u64>,
     /// Last entry that all followers have. `None` unless this node leads.
     slowest_follower: Option<u64>,
@@ -83,21 +90,23 @@ struct LogFacts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Purge {
+    /// The last entry to purge.
     up_to: u64,
-    /// Followers that need older entries are refused, so that they do not delay the purge.
+    /// Followers that need entries before this index are refused, so that they do not delay the purge. 0 refuses none.
     kept_for_followers: u64,
 }
 
 impl LogFacts {
-    /// Purges the log to half of `log-keep` when it exceeds `log-keep`. Keeps entries that are not
-    /// flushed. A leader also keeps those that a follower needs, up to [`FOLLOWER_LOG_FACTOR`]
-    /// times `log-keep`.
+    /// Decides how far to purge. Returns `None` if nothing should be purged.
+    ///
+    /// A log that exceeds `log-keep` is cut to half of that size, but entries that are not flushed stay. A leader also
+    /// keeps the entries that a follower needs, until the log exceeds [`FOLLOWER_LOG_FACTOR`] times `log-keep`.
     fn purge(&self) -> Option<Purge> {
         let entries = self.end - self.first;
         let bytes = entries.saturating_mul(self.entry_bytes);
         let waits_for_followers = bytes <= self.bytes_max.saturating_mul(FOLLOWER_LOG_FACTOR);
         let mut up_to = match self.skipped.filter(|index| *index >= self.first) {
-            // Followers then get a snapshot, and do not have to skip the operation, too.
+            // Purge this entry at once. Followers then get a snapshot, and do not have to skip the operation, too.
             Some(skipped) => skipped,
             None if bytes > self.bytes_max && entries > self.entries_min => {
                 let kept = self.entries_min.max(self.bytes_max / 2 / self.entry_bytes.max(1));
@@ -110,7 +119,7 @@ impl LogFacts {
         // A new leader cannot purge the log yet. If it refused its followers, it could never commit.
         let refuses_followers = self.has_committed && !waits_for_followers;
         let kept_for_followers = if refuses_followers { up_to + 1 } else { 0 };
-        (up_to >= self.first).then_some(Purge { up_to, kept_for_followers })
+        if up_to >= self.first { Some(Purge { up_to, kept_for_followers }) } else { None }
     }
 }
 

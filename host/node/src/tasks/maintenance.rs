@@ -1,5 +1,5 @@
-//! Runs the periodic jobs of a node: gauges, the purge of the log, and the check that it is fit to lead.
-//! Stops consensus when the node fails.
+//! Runs the periodic jobs of a node: updates metrics, purges the log, and gives up leadership if the node is drained
+//! or low on disk space. Stops consensus when the node fails.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) struct Maintenance {
     pub(crate) node: NodeContext,
+    /// Tells the network from which index on followers can still get entries instead of a snapshot.
     pub(crate) kept_log: KeptLog,
     /// True while an operator does not want this node to lead.
     pub(crate) is_drained: watch::Receiver<bool>,
@@ -36,7 +37,7 @@ impl Maintenance {
                     node.failure.set(Fault::new(ErrorChain(&*error).to_string()));
                 }
                 fault = state_failure(&mut state_failed) => node.failure.set(fault),
-                // If the disk hangs, the round does so, too. A failure ends it.
+                // A round hangs if the disk does. A failure in one of the branches above cancels it.
                 () = self.round() => {}
             }
         }
@@ -57,8 +58,8 @@ impl Maintenance {
     /// its files.
     async fn stop_consensus(&self, fault: &Fault) {
         if fault.poison.is_some() && self.node.consensus.leadership().is_leader {
-            // Let the followers learn that the operation is committed. The operator needs to see if
-            // they panic there, too.
+            // Applying an operation has panicked. Let the followers learn that it is committed, because the operator
+            // needs to see if they panic there, too.
             self.node.driver.sleep(self.node.settings.timing.heartbeat).await;
         }
         if !leadership::transfer(&self.node, transfer_time(&self.node), |_| true).await {
@@ -75,9 +76,9 @@ impl Maintenance {
 
 /// Waits until the state store fails.
 async fn state_failure(failed: &mut watch::Receiver<Option<Fault>>) -> Fault {
-    match failed.wait_for(Option::is_some).await {
+    let fault = match failed.wait_for(Option::is_some).await {
         Ok(fault) => fault.clone(),
         Err(_) => None,
-    }
-    .unwrap_or_else(|| Fault::new("the state store has ended"))
+    };
+    fault.unwrap_or_else(|| Fault::new("the state store has ended"))
 }

@@ -1,7 +1,7 @@
 //! Brings the members of the Raft group in line with the membership plan.
 //!
-//! Operators change only the plan. The leader then takes one step after another. Each step leaves a
-//! working cluster, so the next leader can continue after any of them.
+//! The *plan* is a replicated record of the wanted members, and operators change only the plan. The leader then takes
+//! one step after another. Each step leaves a working cluster, so the next leader can continue after any of them.
 
 mod invited;
 mod next_step;
@@ -33,7 +33,8 @@ use next_step::{Seen, Step, next_step};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Time in which an invited node must join, or a node must take an open seat.
+/// Time in which an *invited* node, which is in the plan but not yet a member, must join. An open seat
+/// (`members/seats.rs`) must be taken in the same time.
 const INVITATION_TIME: Duration = Duration::from_secs(3600);
 /// The value of `PlannedMember::replaces` for a member that replaces no node.
 pub(crate) const NOBODY: NodeId = 0;
@@ -42,10 +43,14 @@ pub(crate) const NOBODY: NodeId = 0;
 #[derive(Debug, Clone)]
 pub struct Members {
     pub(crate) node: NodeContext,
+    /// The addresses that members have announced. They may be newer than those in the membership.
     pub(crate) announced: AnnouncedAddresses,
+    /// How much of the log each member has acknowledged.
     pub(crate) acknowledged: Acknowledged,
-    /// The entry that this leader had committed before the last pause.
+    /// The commit index of this leader one [`PAUSE`] ago. A learner that has reached it counts as caught up. `None`
+    /// unless this node leads, and has committed an entry in its term.
     pub(crate) committed_earlier: Arc<Mutex<Option<u64>>>,
+    /// Finds the members that have stopped answering.
     pub(crate) silence: silence::SilenceTracker,
     /// True while an operator does not want this node to lead.
     pub(crate) is_drained: Arc<watch::Sender<bool>>,
@@ -54,10 +59,10 @@ pub struct Members {
 impl Members {
     pub(crate) async fn run(self) {
         loop {
-            let status = self.node.consensus.status();
+            let before_pause = self.node.consensus.status();
             self.node.driver.sleep(PAUSE).await;
             *self.committed_earlier() =
-                if status.has_committed { status.committed_index } else { None };
+                if before_pause.has_committed { before_pause.committed_index } else { None };
             self.silence.update(&self.node);
             if self.node.consensus.leadership().is_leader
                 && let Err(fault) = self.take_step().await
@@ -72,8 +77,8 @@ impl Members {
     }
 
     async fn take_step(&self) -> Result<(), Fault> {
-        // Usually there is nothing to do. Before a step, a majority must confirm that this node
-        // leads, so that the plan is the newest one.
+        // A step must follow the newest plan, which needs a ReadIndex. Usually there is nothing to do, so look first
+        // without one. After the ReadIndex, choose the step again.
         if self.next_step()?.is_none() || self.node.consensus.read_index().await.is_err() {
             return Ok(());
         }
@@ -82,7 +87,7 @@ impl Members {
         };
         tracing::info!("changing the members of the cluster: {step}");
         let taken = match step {
-            Step::ChangeMembership(change) => self.change(&membership, change).await,
+            Step::ChangeMembership(change) => self.change_membership(&membership, change).await,
             Step::ChangePlan(plan) => match self.propose(plan).await {
                 Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
@@ -98,7 +103,8 @@ impl Members {
         Ok(())
     }
 
-    async fn change(
+    /// Changes Raft's membership. New voters must support the feature levels of the cluster.
+    async fn change_membership(
         &self,
         membership: &Membership,
         change: MembershipChange,
@@ -125,6 +131,7 @@ impl Members {
         if !membership.is_committed {
             return Ok(None);
         }
+        // New addresses come before the plan, except in the middle of a change of the voters (joint consensus).
         let moved = self.moved(&membership);
         if !membership.voters.is_joint() && !moved.is_empty() {
             let step = Step::ChangeMembership(MembershipChange::SetMembers(moved));
@@ -132,7 +139,8 @@ impl Members {
         }
         let view = self.node.state.view();
         let Some(plan) = query::membership_plan(&*view)? else {
-            // The gateway first raises the level.
+            // Write the first plan, with the current members. A cluster at an older feature level cannot store one, so
+            // wait until the gateway has raised the level.
             let knows_plan = query::levels(&*view)?.core >= levels::COMMON;
             if !knows_plan {
                 return Ok(None);
@@ -141,7 +149,7 @@ impl Members {
             let first_plan = MembershipPlan::first(cluster, membership.members.keys());
             return Ok(Some((membership, Step::ChangePlan(first_plan))));
         };
-        // The gateway first ends the sessions of a restored cluster, and replaces its plan.
+        // A restored cluster begins with the plan of its origin. Wait until the gateway has replaced that plan.
         if plan.cluster != self.node.local_node.cluster() {
             return Ok(None);
         }
@@ -179,11 +187,10 @@ impl Members {
         let status = self.node.consensus.status();
         let own = self.node.id();
         let behind = status.replicated.keys().map(|node| (*node, status.missing_entries(*node)));
-        let committed = *self.committed_earlier();
-        let caught_up = status
-            .replicated
-            .iter()
-            .filter(|(_, matched)| committed.is_some() && **matched >= committed);
+        let target = *self.committed_earlier();
+        // Nobody counts as caught up while the target is unknown.
+        let caught_up =
+            status.replicated.iter().filter(|(_, matched)| target.is_some() && **matched >= target);
         Seen {
             own,
             caught_up: caught_up.map(|(node, _)| *node).collect(),
@@ -205,22 +212,25 @@ impl Members {
         clocks
     }
 
-    /// Returns a time that most wall clocks have passed, or 0. Tokens expire by this time, so that one wrong
-    /// clock expires none.
+    /// Returns a time that most wall clocks have passed, or 0 if too few are known. Invitations expire by this
+    /// time, so that one fast clock cannot expire them.
     fn passed_us(&self) -> u64 {
         let clocks = self.clocks_us();
-        clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+        let lower_median = clocks.len().saturating_sub(1) / 2;
+        clocks.get(lower_median).copied().unwrap_or(0)
     }
 
     /// Returns the time at which an invitation or an open seat expires, if it starts now. One slow clock does not make
     /// this time earlier.
     pub(crate) fn invitation_expiry_us(&self) -> u64 {
         let clocks = self.clocks_us();
-        let median_us = clocks.get(clocks.len() / 2).copied();
+        let upper_median = clocks.len() / 2;
+        let median_us = clocks.get(upper_median).copied();
         let start_us = median_us.unwrap_or_else(|| self.node.driver.wall_us());
         start_us + INVITATION_TIME.as_micros() as u64
     }
 
+    /// Transfers leadership to one of the `successors`, and waits until it leads.
     pub(crate) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {
         let time_max = leadership::transfer_time(&self.node);
         let may_lead = |node| successors.contains(&node);
@@ -231,7 +241,7 @@ impl Members {
         }
     }
 
-    /// Proposes a change of the present plan. Returns false if another change came first.
+    /// Proposes a change of the current plan. Returns false if another change came first.
     pub(crate) async fn propose(&self, plan: MembershipPlan) -> Result<bool, ProposeError> {
         debug_assert!(plan.members.keys().all(|id| *id < plan.next_node), "an id is used once");
         let operation = Operation::SetMembershipPlan(plan);

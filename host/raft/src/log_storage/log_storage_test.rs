@@ -1,3 +1,5 @@
+//! Runs openraft's own test suite on a `LogStore` in memory, and checks what that suite leaves out.
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -92,14 +94,15 @@ async fn open(disk: &MemoryDisk) -> LogStore {
     let driver = Driver::simulation(1, 0);
     let expected = ExpectedIdentity::Node { node: 1, new_incarnation: [1; 16] };
     let log = LogStore::open(&driver, disk, &expected, Config::default(), None).unwrap();
-    // The suite purges entries that the real state would still need.
+    // Allow any purge: the suite purges entries that the real state would still need.
     log.set_purge_floor(u64::MAX).await.unwrap();
     log
 }
 
-struct Direct;
+/// Gives the suite a log that stays open.
+struct OpenLogBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, TestStateMachine> for Direct {
+impl StoreBuilder<TypeConfig, LogStore, TestStateMachine> for OpenLogBuilder {
     async fn build(&self) -> Result<((), LogStore, TestStateMachine), StorageError<TypeConfig>> {
         Ok(((), open(&MemoryDisk::new()).await, TestStateMachine::default()))
     }
@@ -107,18 +110,19 @@ impl StoreBuilder<TypeConfig, LogStore, TestStateMachine> for Direct {
 
 #[tokio::test(start_paused = true)]
 async fn openraft_accepts_the_log() {
-    Suite::test_all(Direct).await.unwrap();
+    Suite::test_all(OpenLogBuilder).await.unwrap();
 }
 
-/// A log that is closed and opened again before each call.
+/// A log that is closed and opened again before each call, so that the suite sees only what is on the disk.
 #[derive(Clone)]
-struct Reopened {
+struct ReopenedLog {
     disk: MemoryDisk,
     log: Arc<Mutex<LogStore>>,
 }
 
-impl Reopened {
-    async fn fresh(&self) -> LogStore {
+impl ReopenedLog {
+    /// Closes the log, and returns it opened again.
+    async fn reopen(&self) -> LogStore {
         let mut log = self.log.lock().await;
         log.close().await.unwrap();
         *log = open(&self.disk).await;
@@ -126,20 +130,20 @@ impl Reopened {
     }
 }
 
-impl RaftLogReader<TypeConfig> for Reopened {
+impl RaftLogReader<TypeConfig> for ReopenedLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        self.fresh().await.try_get_log_entries(range).await
+        self.reopen().await.try_get_log_entries(range).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.fresh().await.read_vote().await
+        self.reopen().await.read_vote().await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut log = self.fresh().await;
+        let mut log = self.reopen().await;
         log.limited_get_log_entries(start, end).await
     }
 
@@ -150,16 +154,16 @@ impl RaftLogReader<TypeConfig> for Reopened {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let entries = self.fresh().await.stream(half_open(&range));
+        let entries = self.reopen().await.stream(half_open(&range));
         entries.map(|entry| to_raft_entry(entry?).map_err(io::Error::from))
     }
 }
 
-impl RaftLogStorage<TypeConfig> for Reopened {
+impl RaftLogStorage<TypeConfig> for ReopenedLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        self.fresh().await.get_log_state().await
+        self.reopen().await.get_log_state().await
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -167,15 +171,15 @@ impl RaftLogStorage<TypeConfig> for Reopened {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        RaftLogStorage::save_vote(&mut self.fresh().await, vote).await
+        RaftLogStorage::save_vote(&mut self.reopen().await, vote).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        RaftLogStorage::save_committed(&mut self.fresh().await, committed).await
+        RaftLogStorage::save_committed(&mut self.reopen().await, committed).await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.fresh().await.read_committed().await
+        self.reopen().await.read_committed().await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -183,34 +187,36 @@ impl RaftLogStorage<TypeConfig> for Reopened {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut log = self.fresh().await;
+        let mut log = self.reopen().await;
         RaftLogStorage::append(&mut log, entries, callback).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        RaftLogStorage::truncate_after(&mut self.fresh().await, last).await
+        RaftLogStorage::truncate_after(&mut self.reopen().await, last).await
     }
 
     async fn purge(&mut self, id: LogId) -> io::Result<()> {
-        RaftLogStorage::purge(&mut self.fresh().await, id).await
+        RaftLogStorage::purge(&mut self.reopen().await, id).await
     }
 }
 
-struct Reopening;
+/// Gives the suite a [`ReopenedLog`] log.
+struct ReopenedLogBuilder;
 
-impl StoreBuilder<TypeConfig, Reopened, TestStateMachine> for Reopening {
-    async fn build(&self) -> Result<((), Reopened, TestStateMachine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, ReopenedLog, TestStateMachine> for ReopenedLogBuilder {
+    async fn build(&self) -> Result<((), ReopenedLog, TestStateMachine), StorageError<TypeConfig>> {
         let disk = MemoryDisk::new();
         let log = Arc::new(Mutex::new(open(&disk).await));
-        Ok(((), Reopened { disk, log }, TestStateMachine::default()))
+        Ok(((), ReopenedLog { disk, log }, TestStateMachine::default()))
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn openraft_accepts_the_log_closed_and_opened_before_every_call() {
-    Suite::test_all(Reopening).await.unwrap();
+    Suite::test_all(ReopenedLogBuilder).await.unwrap();
 }
 
+/// Returns entries of term 1 at the indexes `range`, each with `bytes` of content.
 fn entries(range: Range<u64>, bytes: usize) -> Vec<LogEntry> {
     let position = |index| LogPosition { term: 1, index };
     let content = Bytes::from(vec![7; bytes]);
@@ -222,32 +228,39 @@ fn entries(range: Range<u64>, bytes: usize) -> Vec<LogEntry> {
     range.map(entry).collect()
 }
 
-/// A message to a peer has a limited size. openraft itself expects the whole range.
+/// openraft calls `limited_get_log_entries` to fill a message to a peer, whose size is limited. From
+/// `try_get_log_entries`, it expects the whole range.
 #[tokio::test(start_paused = true)]
 async fn only_reads_for_a_peer_are_limited_in_size() {
     let mut log = open(&MemoryDisk::new()).await;
+    // One entry of 3 MiB, and then five of 300 kB. `drop` ignores the callback of an append.
     let large = entries(0..1, 3 << 20);
     let appended = LogStore::append(&log, large, drop).await;
     appended.unwrap();
     let appended = LogStore::append(&log, entries(1..6, 300_000), drop).await;
     appended.unwrap();
-    let mut limited = async |start| log.limited_get_log_entries(start, 6).await.unwrap().len();
-    assert_eq!(limited(0).await, 1, "at least one, however large");
-    assert_eq!(limited(1).await, 3, "as many as fit in 1 MiB");
+    let mut limited_count =
+        async |start| log.limited_get_log_entries(start, 6).await.unwrap().len();
+    assert_eq!(limited_count(0).await, 1, "at least one, however large");
+    assert_eq!(limited_count(1).await, 3, "as many as fit in 1 MiB");
     assert_eq!(log.try_get_log_entries(0..6).await.unwrap().len(), 6);
 }
 
-/// openraft's main task awaits these calls. Waiting for the disk would block everything else.
+/// openraft's main task awaits each call of the log, so a call that waits for the disk blocks everything else. Only a
+/// vote must be durable when its call returns.
 #[tokio::test(start_paused = true)]
 async fn only_votes_wait_for_the_disk() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).await;
+    // A vote in term 1 for node 1. This is the first write transaction.
     RaftLogStorage::save_vote(&mut log, &Vote::new(1, 1)).await.unwrap();
-    let commits = |log: &LogStore| log.stats().commits.load(Ordering::Relaxed);
+    let transactions = |log: &LogStore| log.stats().commits.load(Ordering::Relaxed);
     let id = |index| LogId::new_term_index(1, index);
     let at_once = "it returns at once";
-    let appended = to_raft_entries(entries(0..9, 10)).unwrap();
-    let appended = RaftLogStorage::append(&mut log, appended, IOFlushed::noop());
+
+    // These four calls only queue their writes. `now_or_never` returns `None` for a call that waits.
+    let new_entries = to_raft_entries(entries(0..9, 10)).unwrap();
+    let appended = RaftLogStorage::append(&mut log, new_entries, IOFlushed::noop());
     appended.now_or_never().expect(at_once).unwrap();
     let truncated = RaftLogStorage::truncate_after(&mut log, Some(id(6)));
     truncated.now_or_never().expect(at_once).unwrap();
@@ -255,13 +268,16 @@ async fn only_votes_wait_for_the_disk() {
     saved.now_or_never().expect(at_once).unwrap();
     let purged = RaftLogStorage::purge(&mut log, id(3));
     purged.now_or_never().expect(at_once).unwrap();
-    assert_eq!(commits(&log), 1);
+    assert_eq!(transactions(&log), 1);
 
+    // The next vote waits for a transaction, which also has all queued writes.
     let vote = Vote::new(2, 1);
     let mut saved = Box::pin(RaftLogStorage::save_vote(&mut log, &vote));
     assert!(saved.as_mut().now_or_never().is_none(), "it waits");
     saved.await.unwrap();
-    assert_eq!(commits(&log), 2, "the rest was queued before it");
+    assert_eq!(transactions(&log), 2, "the rest was queued before it");
+
+    // The closure chooses the fate of each write that was not synced, and 0 drops it.
     disk.lose_power(&mut |_| 0);
     let mut log = open(&disk).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));

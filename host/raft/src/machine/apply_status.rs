@@ -1,4 +1,4 @@
-//! Facts about the entries that were applied last.
+//! Tells the rest of the node how far the log is applied, and what the last entries have done.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,14 +20,17 @@ pub struct ApplyStatus {
     /// Index and state hash of the last entries, so that nodes can be compared at one index while
     /// they run.
     hashes: Mutex<VecDeque<(u64, [u8; 32])>>,
+    /// Index of the last applied entry, or 0 at the start.
     applied: watch::Sender<u64>,
     /// Index of the newest entry from a leader that may activate a module.
     activation: Mutex<Option<u64>>,
     /// The highest commit index that a leader has sent, and the time of the last message with one.
     leader_commit: Mutex<Option<(u64, Instant)>>,
+    /// See [`ApplyStatus::standstill`].
     lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
+    /// See [`ApplyStatus::changed_keys`].
     changed_keys: [ChangedKeys; 3],
     first_module_refusal: Mutex<Option<String>>,
 }
@@ -96,8 +99,8 @@ impl ApplyStatus {
     pub fn hash_at(&self, index: u64) -> Option<[u8; 32]> {
         let hashes = self.hashes.lock();
         // Only changes are recorded. Between two of them the hash stays the same.
-        let changes = hashes.partition_point(|(changed_at, _)| *changed_at <= index);
-        hashes.get(changes.checked_sub(1)?).map(|(_, hash)| *hash)
+        let changes_up_to_index = hashes.partition_point(|(changed_at, _)| *changed_at <= index);
+        hashes.get(changes_up_to_index.checked_sub(1)?).map(|(_, hash)| *hash)
     }
 
     /// Returns a receiver of the index of the last applied entry. The hash of that entry is already
@@ -120,22 +123,24 @@ impl ApplyStatus {
         self.wait_briefly_for(index).await;
     }
 
-    /// Returns the index that this follower must apply to have the leader's module, and the time at which it
-    /// last heard of that. Returns `None` if no leader has sent its commit index yet.
+    /// Returns the index that this follower must apply to have the leader's module, and the time of the leader's
+    /// last message. Returns `None` if no leader has sent its commit index yet.
     pub fn index_with_leaders_module(&self) -> Option<(u64, Instant)> {
         let (committed, heard_at) = (*self.leader_commit.lock())?;
         Some((committed.max(self.activation.lock().unwrap_or(0)), heard_at))
     }
 
-    /// Records the commit index in a message from a leader.
+    /// Records the commit index in a message from a leader. If this node is behind that index, starts the clock of
+    /// [`ApplyStatus::standstill`], unless it is already running for the same applied entry.
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
         let mut known = self.leader_commit.lock();
-        *known = index.max(known.map(|(index, _)| index)).map(|index| (index, now));
+        let highest = index.max(known.map(|(index, _)| index));
+        *known = highest.map(|index| (index, now));
         let applied = *self.applied.borrow();
         let mut lag = self.lag.lock();
         let is_behind = index > Some(applied);
-        let is_noted = lag.is_some_and(|lag| lag.applied == applied);
-        if is_behind && !is_noted {
+        let is_clock_running = lag.is_some_and(|lag| lag.applied == applied);
+        if is_behind && !is_clock_running {
             *lag = Some(Lag { applied, since: now });
         }
     }
@@ -149,11 +154,12 @@ impl ApplyStatus {
         }
     }
 
-    /// Looks for activations among entries from a leader.
+    /// Looks for activations of a module among entries from a leader.
     pub(crate) fn note_received(&self, entries: &[Entry]) {
         let mut activation = self.activation.lock();
         for entry in entries {
-            // A new leader may overwrite the activation.
+            // An entry at or before the remembered index means that a new leader overwrites the log from there on. So
+            // forget that activation.
             activation.take_if(|index| entry.log_id.index <= *index);
             if let EntryPayload::Normal(bytes) = &entry.payload
                 && quorate_core::entry::Entry::may_activate_module(&bytes.0)
@@ -163,12 +169,13 @@ impl ApplyStatus {
         }
     }
 
-    /// Records the last applied entry, after its hash.
+    /// Records the last applied entry. Call [`ApplyStatus::add_hash`] for it first.
     pub fn set_applied(&self, index: u64) {
         self.applied.send_replace(index);
     }
 
-    /// Returns a collector for each of the two threads of live queries, and then that for checks.
+    /// Returns the collectors of changed keys: one for the live queries of clients and users, one for those of
+    /// visitors, and one for the check before a deployment.
     pub fn changed_keys(&self) -> &[ChangedKeys; 3] {
         &self.changed_keys
     }
@@ -182,7 +189,7 @@ impl ApplyStatus {
         &self.consistency_checks
     }
 
-    /// Returns this node's digest for the consistency check at `index`.
+    /// Returns this node's digest for the consistency check at `index`, in which the nodes compare their data.
     pub fn digest(&self, index: u64) -> Digest {
         let applied = *self.applied.borrow();
         self.consistency_checks.digest(index, applied)
@@ -196,7 +203,10 @@ impl ApplyStatus {
 
     pub(super) fn set_migration_step(&self, next: Option<u32>) {
         let step = &self.migration_step;
-        step.send_if_modified(|step| std::mem::replace(step, next) != next);
+        step.send_if_modified(|step| {
+            let previous = std::mem::replace(step, next);
+            previous != next
+        });
     }
 
     /// Returns the reason why the last attempt to activate a first module failed. `None` after a

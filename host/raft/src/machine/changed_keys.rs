@@ -1,4 +1,6 @@
 //! Tells live queries, and the check before a deployment, which keys the applied entries have changed.
+//!
+//! The apply thread records the keys. A *reader* takes them together with a *view*, a read-only snapshot of the state.
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::keys;
@@ -16,9 +18,12 @@ pub enum Changes {
 
 /// Collects changes for one reader. Until the reader asks for them, an entry costs only a lock.
 ///
-/// The lock also covers the commit of an entry, and the creation of the reader's view. So the reader gets
-/// exactly the changes between two of its views. With a newer view, the answers of a stream would belong to
-/// different entries. With an older one, a change would get lost.
+/// The reader must get exactly the changes between two of its views. So the apply thread holds the lock while it
+/// commits an entry, and the reader holds it while it creates a view. Without that, two things could go wrong:
+///
+/// - The view has a change whose key is not reported yet. One live query of a stream would run again and see that
+///   change, while a second one would keep its old answer.
+/// - A key is reported, but the view lacks its change. The query would read the old value, and miss the change.
 #[derive(Debug, Default)]
 pub struct ChangedKeys(Mutex<Collected>);
 
@@ -28,6 +33,7 @@ pub(super) struct Collected {
     index: u64,
     /// `None` if everything has changed, or if there is no reader.
     keys: Option<Vec<Vec<u8>>>,
+    /// Memory that `keys` takes.
     bytes: usize,
 }
 
@@ -39,15 +45,17 @@ impl ChangedKeys {
         written: impl Iterator<Item = &'a Vec<u8>>,
     ) -> MutexGuard<'_, Collected> {
         let mut collected = self.0.lock();
-        // A snapshot has replaced the entries in a gap.
-        let follows = std::mem::replace(&mut collected.index, index) + 1 == index;
+        let previous_index = std::mem::replace(&mut collected.index, index);
+        // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
+        let follows = previous_index + 1 == index;
         if !follows || collected.add(written).is_none() {
             collected.keys = None;
         }
         collected
     }
 
-    /// Returns a new view with its index, and the changes since the previous one.
+    /// Calls `view`, which returns a new view and its applied index. Returns both, and the changes since the previous
+    /// view.
     pub fn take<V>(&self, view: impl FnOnce() -> (V, u64)) -> (V, u64, Changes) {
         let mut collected = self.0.lock();
         let (view, index) = view();
@@ -55,7 +63,7 @@ impl ChangedKeys {
         let taken = std::mem::replace(&mut *collected, next);
         drop(collected);
         debug_assert!(taken.index <= index, "a view has every change that is reported with it");
-        // The indexes differ after a snapshot.
+        // If the view is ahead of the last recorded entry, a snapshot was installed, and its changes are unknown.
         let Some(mut keys) = taken.keys.filter(|_| taken.index == index) else {
             return (view, index, Changes::Everything);
         };
@@ -71,10 +79,11 @@ impl ChangedKeys {
 }
 
 impl Collected {
-    /// Returns `None` if everything counts as changed.
+    /// Adds the written keys that a module can read. Returns `None` if everything counts as changed instead.
     fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) -> Option<()> {
         let collected = self.keys.as_mut()?;
         for key in written {
+            // A new module or new limits can change the answer to any query.
             if key == keys::ACTIVE_MODULE || key == keys::LIMITS || self.bytes > BYTES_MAX {
                 return None;
             }
@@ -102,6 +111,7 @@ mod tests {
     #[test]
     fn snapshots_new_modules_and_floods_change_everything() {
         let changed = ChangedKeys::default();
+        // `record` applies entry `index`, which writes `keys`. `take` returns the changes up to a view at `index`.
         let record = |index, keys: &[Vec<u8>]| drop(changed.record(index, keys.iter()));
         let take = |index| changed.take(|| ((), index)).2;
         record(1, &[key(1)]);

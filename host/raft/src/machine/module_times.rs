@@ -1,5 +1,5 @@
-//! Measures how long the module runs for each operation of an entry. `core` has no clock, so this wraps the
-//! instances that `core` calls.
+//! Measures how long the module runs for each operation of an entry. The state machine, `core`, has no clock, so this
+//! wraps the instances that `core` calls. The times feed the metrics of each function.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use quorate_runtime::drive::Driver;
 pub struct ModuleTimes {
     /// The module that ran last. An entry with commands runs only one.
     pub module: Option<ModuleHash>,
-    /// The position of each operation that called the module, and the time of all its calls.
+    /// For each operation that called the module: its position in the entry, and the time of all its calls.
     pub operations: Vec<(u32, Duration)>,
 }
 

@@ -1,5 +1,7 @@
 //! Measures the stages of applying an entry. While a nested stage runs, the time of the outer one
 //! stops.
+//!
+//! The apply thread starts a [`Stopwatch`] for a sample of the entries. `core` reports its stages through [`Meter`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Stage};
 
-/// The measured stages, in the order of [`Stage`].
+/// The measured stages, in the order of [`Stage`]. Position 0, `Core`, runs whenever no other stage does.
 const STAGES: [Stage; 6] =
     [Stage::Core, Stage::Instance, Stage::Guest, Stage::HostCalls, Stage::State, Stage::Hash];
 
@@ -27,13 +29,15 @@ pub struct Stopwatch {
 struct Laps {
     /// The running stages as positions in [`STAGES`], the innermost one last. Never empty.
     running: Vec<usize>,
+    /// The last time that a stage began or ended.
     since: Instant,
+    /// The total time of each stage.
     spent: [Duration; STAGES.len()],
 }
 
 impl Laps {
-    /// Adds the time since the last lap to the running stage.
-    fn lap(&mut self, now: Instant) {
+    /// Adds the time from `since` until `now` to the innermost running stage.
+    fn charge_running_stage(&mut self, now: Instant) {
         let running = self.running.last().copied().unwrap_or(0);
         self.spent[running] += now.saturating_duration_since(self.since);
         self.since = now;
@@ -50,12 +54,12 @@ impl Stopwatch {
     /// Wraps `state`, so that reads of it are measured.
     pub fn reading(&self, state: Arc<dyn StateView>) -> Arc<dyn StateView> {
         let watch = self.clone();
-        Arc::new(Reading { state, watch })
+        Arc::new(MeasuredView { state, watch })
     }
 
     /// Measures `work` as a part of [`Stage::State`].
     pub fn state<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.switch(Stage::State);
+        self.begin_stage(Stage::State);
         let done = work();
         self.end();
         done
@@ -71,15 +75,16 @@ impl Stopwatch {
     /// Returns the time of core, the instance, the guest, host calls, the state and the hash.
     pub fn spent(&self) -> [Duration; STAGES.len()] {
         let mut laps = self.laps();
-        laps.lap(self.driver.now());
+        laps.charge_running_stage(self.driver.now());
         laps.spent
     }
 
-    fn switch(&self, stage: Stage) {
+    /// Begins a nested stage. [`Meter::end`] ends it.
+    fn begin_stage(&self, stage: Stage) {
         let mut laps = self.laps();
-        laps.lap(self.driver.now());
-        let place = STAGES.iter().position(|known| *known == stage);
-        laps.running.push(place.unwrap_or(0));
+        laps.charge_running_stage(self.driver.now());
+        let position = STAGES.iter().position(|known| *known == stage);
+        laps.running.push(position.unwrap_or(0));
     }
 
     fn laps(&self) -> MutexGuard<'_, Laps> {
@@ -88,8 +93,8 @@ impl Stopwatch {
 }
 
 impl Meter for Stopwatch {
-    fn begin(&self, part: ApplyPhase) {
-        self.switch(match part {
+    fn begin(&self, phase: ApplyPhase) {
+        self.begin_stage(match phase {
             ApplyPhase::Instance => Stage::Instance,
             ApplyPhase::Guest => Stage::Guest,
             ApplyPhase::HostCalls => Stage::HostCalls,
@@ -99,18 +104,19 @@ impl Meter for Stopwatch {
 
     fn end(&self) {
         let mut laps = self.laps();
-        laps.lap(self.driver.now());
+        laps.charge_running_stage(self.driver.now());
         laps.running.pop();
     }
 }
 
+/// A view whose reads count as [`Stage::State`].
 #[derive(Debug)]
-struct Reading {
+struct MeasuredView {
     state: Arc<dyn StateView>,
     watch: Stopwatch,
 }
 
-impl StateView for Reading {
+impl StateView for MeasuredView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         self.watch.state(|| self.state.get(key))
     }

@@ -1,4 +1,6 @@
-//! Addresses that members announce. They are newer than those of the membership.
+//! The addresses that members announce to each other about once a second.
+//!
+//! After a member has moved, these are newer than the addresses in Raft's membership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +36,7 @@ impl AnnouncedAddresses {
         (now.saturating_duration_since(at) <= RECENT).then_some(member)
     }
 
+    /// Ignores an announcement from a different data directory (`incarnation`) than the member's.
     fn last(&self, node: NodeId, known: &Member) -> Option<(Member, Instant)> {
         self.members()
             .get(&node)

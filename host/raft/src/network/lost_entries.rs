@@ -2,7 +2,7 @@
 //!
 //! Raft rules that out, unless a voter has lost entries that it had acknowledged, for example with an older
 //! copy of its disk. openraft does not compare entries up to its commit index. It would continue the log of this
-//! node with the entries of another history, and the data of the nodes would differ.
+//! node with entries of a diverging log, and the data of the nodes would differ.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,7 +51,9 @@ impl CommitGuard {
         self.check(append.vote, log_ids).await
     }
 
-    /// Refuses a message of `leader`, and fails this node, if a log with these `log_ids` lacks a committed entry.
+    /// Refuses a message of `leader`, and fails this node, if the leader's log lacks a committed entry. `log_ids`
+    /// are the entries of that log which the message mentions. They are compared at once, so the future does not hold
+    /// on to them.
     pub(super) fn check(
         &self,
         leader: Vote,
@@ -65,8 +67,8 @@ impl CommitGuard {
         self.judge(leader, committed, has_other_log)
     }
 
-    /// Refuses the message if it shows a loss, or if an earlier message did. `has_other_log` says that the leader's
-    /// log cannot contain the `committed` entry.
+    /// Refuses the message if it shows that committed entries are lost, or if an earlier message did. The first such
+    /// message also stops this node. `has_other_log` says that the leader's log cannot contain the `committed` entry.
     async fn judge(
         &self,
         leader: Vote,
@@ -78,10 +80,10 @@ impl CommitGuard {
             return Err(refused(REFUSAL));
         }
         let Some(committed) = committed else { return Ok(()) };
-        let shows_loss = |own: Vote| {
+        let shows_loss = |own_vote: Vote| {
             // A leader of an earlier term may lack entries. openraft refuses it.
-            let is_current = leader.leader_id.term >= own.leader_id.term;
-            (is_current && has_other_log) || is_second_leader(leader, own, committed)
+            let is_current = leader.leader_id.term >= own_vote.leader_id.term;
+            (is_current && has_other_log) || is_second_leader(leader, own_vote, committed)
         };
         // Check the vote on disk first, which is quick to read. It may be out of date, so confirm a loss with openraft.
         let saved = self.deps.log.vote().map(to_raft_vote);
@@ -125,8 +127,8 @@ fn fit_in_one_log(entry: LogPosition, other: LogPosition) -> bool {
     }
 }
 
-/// Returns true if the `committed` entry is of the term of `leader`, but came from another node. A voter has then
-/// forgotten its vote, and the two leaders have given the same log ids to different entries.
+/// Returns true if the `committed` entry is from the term of `leader`, but this node follows a different node in that
+/// term. A voter has then forgotten its vote, and the two leaders have given the same log ids to different entries.
 fn is_second_leader(leader: Vote, own: Vote, committed: LogPosition) -> bool {
     let term = leader.leader_id.term;
     let is_same_term = committed.term == term && own.leader_id.term == term;

@@ -1,4 +1,7 @@
-//! Signs that two clusters use the addresses of one.
+//! Records signs that a second cluster uses addresses of this one.
+//!
+//! That happens, for example, if a member has lost its data and formed a new cluster. The node reports such a
+//! *sighting* in its status, and a node without data then forms no cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +11,7 @@ use quorate_runtime::drive::Instant;
 
 use super::super::types::NodeId;
 
-/// A sign counts for this long. Nodes call each member several times within this time.
+/// A sighting counts for this long. Nodes call each member several times within this time.
 const RECENT: Duration = Duration::from_secs(15);
 
 /// The last contact with a node of another cluster. Clones share it.

@@ -18,17 +18,19 @@ type Append = AppendEntriesRequest<TypeConfig>;
 /// A new commit index waits this long for entries that it can travel with.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
-/// Decides when a stream sends its next append. Clones share the count.
+/// Decides when the leader's stream to one follower sends its next append. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pacing {
+    /// Number of appends that were sent, and not answered yet.
     unanswered: watch::Sender<usize>,
 }
 
 impl Pacing {
     /// Passes on the appends of openraft, and counts them.
     ///
-    /// openraft makes an append only when it is asked for one. So this asks only if `log` has new entries,
-    /// or if the stream has been idle for [`COMMIT_DELAY`].
+    /// openraft makes an append only when `appends` is polled. So this delays the next poll until `log` has a new
+    /// entry, and one append then carries both that entry and the commit index. If no entry comes, it polls once the
+    /// stream has been idle for [`COMMIT_DELAY`], and gets the empty append.
     pub(super) fn pace(
         self,
         appends: impl Stream<Item = Append> + Unpin,
@@ -53,6 +55,7 @@ impl Pacing {
         )
     }
 
+    /// Waits until all appends are answered, and then for [`COMMIT_DELAY`].
     async fn wait_until_idle(&self) {
         // The sender cannot be gone: `self` owns it.
         let _ = self.unanswered.subscribe().wait_for(|count| *count == 0).await;
@@ -61,6 +64,7 @@ impl Pacing {
 
     /// Records the answer to an append.
     pub(super) fn answered(&self) {
+        // Wake `wait_until_idle` only when the count reaches 0.
         self.unanswered.send_if_modified(|count| {
             *count = count.saturating_sub(1);
             *count == 0
@@ -94,6 +98,7 @@ mod tests {
         let driver = Driver::simulation(1, 0);
         let disk = MemoryDisk::new();
         let log = LogStore::open(&driver, &disk, &node, Config::default(), None).unwrap();
+        // An append that follows entry `index`, from node 1 as the leader of term 1.
         let after = |index, entries| Append {
             vote: Vote::new_committed(1, 1),
             prev_log_id: Some(to_log_id(entry(index).position)),

@@ -52,20 +52,24 @@ pub struct Network {
     timing: Timing,
 }
 
-/// Facts about the peers that the network collects for the rest of the node. Cheap to clone. All
-/// clones are the same.
+/// Facts about the peers that the network collects for the rest of the node. Clones share
+/// them.
 #[derive(Debug, Clone, Default)]
 pub struct Peers {
+    /// The clock and the disk space that each peer has reported.
     pub reports: PeerReports,
+    /// How much of the log each peer has acknowledged.
     pub acknowledged: Acknowledged,
     /// Answers to the vote requests of this node.
     pub votes: Votes,
+    /// The part of the log that the leader keeps for its followers.
     pub kept: KeptLog,
+    /// The newest addresses of each peer.
     pub announced: AnnouncedAddresses,
 }
 
 /// The index from which the leader keeps the log for its followers. A follower that needs older
-/// entries gets a snapshot.
+/// entries gets a snapshot. With 0, every follower gets entries.
 #[derive(Debug, Clone, Default)]
 pub struct KeptLog(Arc<AtomicU64>);
 
@@ -76,14 +80,16 @@ struct FellBehind {
 }
 
 impl KeptLog {
-    /// Sets the index.
+    /// Gives up the entries before `index`.
     pub fn begins_at(&self, index: u64) {
         self.0.store(index, Ordering::Relaxed);
     }
 
-    /// Fails if a node whose log ends with `last` needs older entries. The error makes openraft
-    /// stop sending entries, which would otherwise keep them from being purged.
-    fn check(&self, node: NodeId, last: Option<&LogId>) -> Rpc<()> {
+    /// Fails if a node whose log ends with `last` needs entries from before the kept part.
+    ///
+    /// openraft purges no entries that it is still sending. The error ends that, so the log can be purged, and the
+    /// node then gets a snapshot.
+    fn require_entries_for(&self, node: NodeId, last: Option<&LogId>) -> Rpc<()> {
         let next = last.map_or(0, |id| id.index + 1);
         if next >= self.0.load(Ordering::Relaxed) {
             return Ok(());
@@ -138,16 +144,17 @@ pub struct PeerNetwork {
     target: NodeName,
     member: Member,
     appends: Appends,
+    /// The time after which a stream without progress is replaced.
     patience: Patience,
 }
 
-/// The transport of log entries.
+/// The way in which appends travel to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Appends {
-    /// A stream. A follower that is behind can delay it.
+    /// One stream for all appends. A follower that is behind with applying can delay it.
     Streamed,
-    /// A call for each append. Heartbeats use this, because they must not be delayed, and return
-    /// the peer's report.
+    /// A call for each append. Heartbeats use this, because they must not be delayed, and because
+    /// the answer to a call includes the peer's report.
     Called,
 }
 
@@ -182,8 +189,8 @@ struct Acknowledgements {
     peer: NodeName,
 }
 
-/// Replaces an answer that openraft must not see: it assumes that a peer keeps acknowledged
-/// entries.
+/// A peer lacks entries that it has acknowledged. openraft assumes that this cannot happen, so it gets this error
+/// instead of the peer's answer.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "node {node} lost log entries that it had acknowledged. If its data directory is an older copy, \
@@ -194,14 +201,16 @@ struct LostEntries {
 }
 
 impl Acknowledgements {
-    fn note(&self, term: u64, entries: u64) {
+    /// Records that the peer has a vote in `term` on disk, and this many `entries`.
+    fn record(&self, term: u64, entries: u64) {
         self.acknowledged.note(self.peer, DurableLogEnd { term, entries });
     }
 
-    /// Handles the answer that the peer does not have the entry at `at`.
-    fn conflict(&self, term: u64, at: u64) -> Rpc<()> {
-        let here = DurableLogEnd { term, entries: at };
-        if !here.lacks(self.acknowledged.by(self.peer)) {
+    /// Handles the answer that the peer does not have the entry at `index`. Fails if it has acknowledged that entry.
+    fn check_conflict(&self, term: u64, index: u64) -> Rpc<()> {
+        // The peer's log matches that of the leader at most up to here.
+        let matching_end = DurableLogEnd { term, entries: index };
+        if !matching_end.lacks(self.acknowledged.by(self.peer)) {
             return Ok(());
         }
         let node = self.peer.node;
@@ -210,14 +219,14 @@ impl Acknowledgements {
         Err(RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    /// Handles the answer to an append of the leader of `term`.
-    fn answered(&self, term: u64, answer: &AppendResult<TypeConfig>) -> Rpc<()> {
+    /// Records the answer to an append that was sent in `term`. Fails if it shows that the peer has lost entries.
+    fn record_answer(&self, term: u64, answer: &AppendResult<TypeConfig>) -> Rpc<()> {
         match answer {
             Ok(matched) => {
-                self.note(term, matched.next_index());
+                self.record(term, matched.next_index());
                 Ok(())
             }
-            Err(AppendError::Conflict { log_id, .. }) => self.conflict(term, log_id.index),
+            Err(AppendError::Conflict { log_id, .. }) => self.check_conflict(term, log_id.index),
             Err(AppendError::HigherVote(_)) => Ok(()),
         }
     }
@@ -248,14 +257,16 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Rpc<AppendResult<TypeConfig>> {
         let started = self.network.driver.now();
         let body = rpc::encode_append(&request);
-        // openraft sends the next heartbeat only after this call has ended.
+        // openraft sends the next heartbeat only after this call has ended, so the call must not wait for long.
         let time_max = self.network.timing.round_trip_max();
         let answer = timeout(time_max, self.call(Lane::Control, Kind::Append, &body)).await;
         let answer = answer.map_err(|late| RPCError::Network(NetworkError::new(&late)))?;
         let answer = answer.map_err(rpc_error)?;
         let (answer, report) = rpc::decode_appended(&answer).map_err(undecodable)?;
         let answer = answer.into_result(&request).map_err(undecodable)?;
-        self.acknowledgements().answered(request.vote.leader_id.term, &answer)?;
+        self.acknowledgements().record_answer(request.vote.leader_id.term, &answer)?;
+
+        // The answer also has the peer's report on its clock and disk.
         let now = self.network.driver.now();
         let round_trip = now.saturating_duration_since(started);
         // The peer read its clock about half a round trip ago.
@@ -324,12 +335,16 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
 
 impl PeerNetwork {
     /// Sends `appends` on a new stream, and returns the answers.
+    ///
+    /// The answers end with an error if the peer has lost entries, falls behind the [`KeptLog`], or stops making
+    /// progress.
     async fn open_stream(
         &mut self,
         appends: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> Rpc<BoxStream<'_, Rpc<AppendResult<TypeConfig>>>> {
         let node = self.target.node;
         let log = self.network.log.clone();
+        // Pacing lets a new commit index travel with the next entries, instead of in an append of its own.
         let pacing = Pacing::default();
         let mut appends = pacing.clone().pace(appends, log.clone()).boxed();
         // Connect only when there is a request.
@@ -337,17 +352,19 @@ impl PeerNetwork {
             return Ok(stream::empty().boxed());
         };
         let kept = self.network.peers.kept.clone();
-        kept.check(node, first.prev_log_id.as_ref())?;
+        kept.require_entries_for(node, first.prev_log_id.as_ref())?;
         // A stream belongs to one leader, and so to one term.
         let term = first.vote.leader_id.term;
         let first_index = first.prev_log_id.next_index();
 
-        let sent = self.network.metrics.peer_sent_bytes.get_or_create(&Peer { peer: node }).clone();
+        let sent_bytes =
+            self.network.metrics.peer_sent_bytes.get_or_create(&Peer { peer: node }).clone();
         let bodies = stream::iter([first]).chain(appends).map(move |append| {
             let body = rpc::encode_append(&append);
-            sent.inc_by(body.len() as u64);
+            sent_bytes.inc_by(body.len() as u64);
             body
         });
+        // Only the first frame of a stream has an envelope.
         let frames = stream::iter([self.frame(Kind::AppendStream, &[])]).chain(bodies);
         let acknowledgements = self.acknowledgements();
         let answers = stream::once(self.link().stream(frames.boxed())).try_flatten();
@@ -355,9 +372,9 @@ impl PeerNetwork {
             let answer = answer.map_err(rpc_error)?;
             let answer = rpc::decode_stream_result(&answer).map_err(undecodable)?;
             pacing.answered();
-            acknowledgements.answered(term, &answer)?;
+            acknowledgements.record_answer(term, &answer)?;
             if let Ok(matched) = &answer {
-                kept.check(node, matched.as_ref())?;
+                kept.require_entries_for(node, matched.as_ref())?;
             }
             Ok(answer)
         });
@@ -379,7 +396,8 @@ impl PeerNetwork {
         let answer = rpc::decode_vote_response(&answer).map_err(undecodable)?;
         if kind == Kind::Vote && answer.vote_granted {
             let term = request.vote.leader_id.term;
-            self.acknowledgements().note(term, 0);
+            // A vote acknowledges the term, but no entries.
+            self.acknowledgements().record(term, 0);
         }
         Ok(answer)
     }
@@ -390,7 +408,8 @@ impl PeerNetwork {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let io = |error: std::io::Error| {
+        // A storage error stops openraft.
+        let storage_error = |error: std::io::Error| {
             StreamingError::from(openraft::StorageError::read_snapshot(
                 None,
                 <openraft::impls::BoxedErrorSource as openraft::errors::ErrorSource>::from_error(
@@ -399,29 +418,31 @@ impl PeerNetwork {
             ))
         };
         let SnapshotData::Own(own) = &snapshot.snapshot else {
-            return Err(io(std::io::Error::other("only a snapshot of this node is sent")));
+            return Err(storage_error(std::io::Error::other(
+                "only a snapshot of this node is sent",
+            )));
         };
-        let failed = |error: SnapshotError| match error {
-            // openraft will ask for the current snapshot and start again. After a storage error it
-            // would stop.
+        let read_error = |error: SnapshotError| match error {
+            // These are no reason to stop. After `Unreachable`, openraft starts again with the current snapshot.
             SnapshotError::Expired { .. } => StreamingError::Unreachable(Unreachable::new(&error)),
             SnapshotError::Lost { .. } | SnapshotError::NoRoom { .. } => {
                 StreamingError::Unreachable(Unreachable::new(&error))
             }
-            error => io(std::io::Error::other(error)),
+            error => storage_error(std::io::Error::other(error)),
         };
         let begin = SnapshotBegin { vote, id: own.id().to_owned() };
-        // Ask first. An open snapshot keeps the log from being purged, and openraft tries again and
-        // again while the peer is dead.
+        // Ask the peer before opening the snapshot. An open snapshot keeps the log from being purged, and
+        // openraft keeps retrying while the peer is dead.
         let mut answer = self.ask_snapshot(Kind::SnapshotBegin, &begin.encode()).await?;
         if let SnapshotAnswer::Vote(vote) = answer {
-            // The peer has the snapshot, or another leader.
+            // A vote as the answer ends a transfer. Here the peer has the snapshot already, or follows a later leader.
             return Ok(SnapshotResponse::new(vote));
         }
-        let reader = own.open().await.map_err(failed)?;
+        let reader = own.open().await.map_err(read_error)?;
         let bytes = i64::try_from(reader.bytes()).unwrap_or(i64::MAX);
         self.network.metrics.snapshot_bytes.set(bytes);
         tracing::info!(to = self.target.node, id = own.id(), bytes, "sending a snapshot");
+        // Each answer names the next chunk. After the last chunk, the peer is asked to install the snapshot.
         loop {
             let number = match answer {
                 SnapshotAnswer::Vote(vote) => {
@@ -432,7 +453,7 @@ impl PeerNetwork {
                 SnapshotAnswer::Next(number) => number,
             };
             let chunk = reader.chunk(number).await;
-            answer = match chunk.map_err(failed)? {
+            answer = match chunk.map_err(read_error)? {
                 Some(bytes) => {
                     let chunk = SnapshotChunk { id: own.id().to_owned(), number, bytes };
                     let body = chunk.encode();
@@ -468,7 +489,7 @@ pub async fn introduce(
     rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
 }
 
-/// Like [`introduce`], for `quorate cluster form`.
+/// Like [`introduce`], for `quorate cluster form`. A node that waits for this command answers only this call.
 ///
 /// # Errors
 /// If there is no valid answer.
@@ -495,7 +516,7 @@ pub async fn ask_to_form(
     call_at(local_node, transport, node, address, Kind::Form, &[]).await.map(drop)
 }
 
-/// Asks the node at `address` to admit this node to its seat.
+/// Asks the node at `address` to admit this node to its [seat](crate::seat).
 ///
 /// # Errors
 /// If there is no valid answer.
@@ -506,11 +527,12 @@ pub async fn ask_for_seat(
     request: &SeatRequest,
 ) -> Result<SeatAnswer, String> {
     let body = request.encode();
-    let answer = call_at(local_node, transport, 0, address, Kind::TakeSeat, &body).await?;
+    let any_node = 0;
+    let answer = call_at(local_node, transport, any_node, address, Kind::TakeSeat, &body).await?;
     SeatAnswer::decode(&answer).map_err(|error| error.to_string())
 }
 
-/// Calls a node whose data directory is unknown. With the id 0, any node may answer.
+/// Calls a node whose incarnation (the id of its data directory) is unknown. If `node` is 0, any node may answer.
 async fn call_at(
     local_node: &LocalNode,
     transport: &dyn Transport,
@@ -525,7 +547,7 @@ async fn call_at(
     answer.map_err(|error| error.to_string())
 }
 
-/// Asks a member for its digest in the consistency check at `index`.
+/// Asks a member for the hash of its data in the consistency check that the entry at `index` has begun.
 ///
 /// # Errors
 /// If there is no valid answer.
@@ -606,6 +628,7 @@ pub async fn ask_to_join(
     request: &JoinRequest,
 ) -> Result<JoinAnswer, String> {
     let from = NodeName { node: request.node, incarnation: request.member.incarnation };
+    // A joining node knows neither who answers nor the id of the cluster. Zeros stand for both.
     let to = NodeName::default();
     let envelope = Envelope { cluster: [0; 16], from, to, kind: Kind::Join };
     let member = Member { raft: address.to_owned(), ..Member::default() };

@@ -1,4 +1,7 @@
 //! Answers the calls of other nodes. Checks the identity of the caller before openraft sees a call.
+//!
+//! A call names its cluster, its sender and its receiver. Each node is named by its id and its *incarnation*, the
+//! random id of its data directory.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +40,9 @@ use super::other_cluster::{OtherCluster, Sighting};
 use super::succession::Succession;
 use super::{Caller, Refused, Service, Transport};
 
+/// The cluster id of a node that has neither formed nor joined a cluster.
+const NO_CLUSTER: [u8; 16] = [0; 16];
+
 /// Returns how far this node has loaded a module.
 pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 
@@ -44,10 +50,10 @@ pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 pub type AddMember =
     Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, String>> + Send + Sync>;
 
-/// Answers a node that wants to take its seat.
+/// Answers a node that wants to take its [seat](crate::seat).
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
 
-/// Forms the cluster, as an operator has commanded. The error is the obstacle.
+/// Forms the cluster, as an operator has commanded. The error says what prevents that.
 pub type Form = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The parts of the node that the service needs.
@@ -60,6 +66,7 @@ pub struct PeerServiceDeps {
     pub state: StateStore,
     /// Free space on this disk limits the size of received snapshots.
     pub disk: Arc<dyn Disk>,
+    /// Tells whether the disk is low on space.
     pub reserve: Reserve,
     /// Compiles the active module of a snapshot before the install.
     pub modules: Arc<dyn Modules>,
@@ -67,19 +74,21 @@ pub struct PeerServiceDeps {
     pub add_member: AddMember,
     pub take_seat: TakeSeat,
     pub form: Form,
-    /// False if this node becomes a founder only by `quorate cluster form`.
+    /// False if this node helps to form a new cluster only after `quorate cluster form`.
     pub may_form: bool,
     /// True while an operator does not want this node to lead.
     pub is_drained: watch::Receiver<bool>,
     pub timing: Timing,
     pub driver: Driver,
     pub metrics: Arc<Metrics>,
+    /// This node's description of itself. The fields that can change are filled in for each call.
     pub introduction: Introduction,
+    /// How much of the log each peer has acknowledged to this node.
     pub acknowledged: Acknowledged,
     pub announced: AnnouncedAddresses,
     pub other_cluster: OtherCluster,
     pub apply_status: Arc<ApplyStatus>,
-    /// Appends wait while this node has more committed entries to apply.
+    /// Appends wait while this node has more than this many committed entries to apply.
     pub apply_lag_max: u64,
 }
 
@@ -94,8 +103,11 @@ impl fmt::Debug for PeerServiceDeps {
 #[derive(Clone)]
 pub struct PeerService {
     deps: Arc<PeerServiceDeps>,
+    /// Replaces a leader whose process has ended.
     succession: Succession,
+    /// Stops this node if a leader lacks a committed entry.
     commit_guard: CommitGuard,
+    /// Held while this node saves the id of its first cluster.
     joining: Arc<Mutex<()>>,
     transfers: Arc<Mutex<Transfers>>,
 }
@@ -112,6 +124,7 @@ struct Transfers {
 struct Receiving {
     id: String,
     receiver: SnapshotReceiver,
+    /// Bytes received so far.
     bytes: u64,
 }
 
@@ -129,11 +142,12 @@ impl fmt::Debug for PeerService {
     }
 }
 
-/// Appends wait while this node has more bytes of committed entries to apply.
+/// Appends wait while this node has more than this many bytes of committed entries to apply.
 const APPLY_LAG_BYTES_MAX: usize = 64 << 20;
 /// An append that has waited for this long is refused.
-const HOLD_MAX: Duration = Duration::from_secs(30);
-const HOLD_STEP: Duration = Duration::from_millis(5);
+const APPEND_DELAY_MAX: Duration = Duration::from_secs(30);
+/// Polling interval of a waiting append.
+const APPEND_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Free space that must remain while a snapshot is received, in addition to the received bytes. The
 /// new state file needs at least as much space as the snapshot.
 const FREE_BYTES_MIN: u64 = 64 << 20;
@@ -150,10 +164,13 @@ impl PeerService {
         Self { deps, succession, commit_guard, joining: Arc::default(), transfers: Arc::default() }
     }
 
-    /// Refuses a call that is for another node, or whose sender does not match the membership.
-    /// Accepts senders that are not in the membership, because this node may be behind.
+    /// Refuses a call unless it is for this node, and comes from the same cluster. Also refuses a sender that was
+    /// removed, or whose incarnation differs from that in the membership. An unknown sender is accepted, because this
+    /// node may have an old membership.
+    ///
+    /// A node without a cluster joins that of the first call that it accepts.
     async fn admit(&self, envelope: &Envelope) -> Result<(), Refused> {
-        self.note_other_cluster(envelope);
+        self.record_other_cluster(envelope);
         let own = self.deps.local_node.name();
         if envelope.to != own {
             return Err(refused(format!(
@@ -163,10 +180,10 @@ impl PeerService {
             )));
         }
         let cluster = self.deps.local_node.cluster();
-        if envelope.cluster == [0; 16] {
+        if envelope.cluster == NO_CLUSTER {
             return Err(refused(format!("node {} belongs to no cluster", envelope.from.node)));
         }
-        if cluster != [0; 16] && envelope.cluster != cluster {
+        if cluster != NO_CLUSTER && envelope.cluster != cluster {
             return Err(refused(format!("node {} belongs to another cluster", own.node)));
         }
         {
@@ -180,7 +197,7 @@ impl PeerService {
                 )));
             }
         }
-        if cluster == [0; 16] {
+        if cluster == NO_CLUSTER {
             return self.join_cluster(envelope.cluster).await;
         }
         // The certificate of a removed node is still valid, so it does not keep the node out.
@@ -190,16 +207,16 @@ impl PeerService {
         Ok(())
     }
 
-    /// Records a call that another cluster has sent to one of its members.
-    fn note_other_cluster(&self, envelope: &Envelope) {
+    /// Records it if the call comes from a different cluster, which then has a member at the address of this node.
+    fn record_other_cluster(&self, envelope: &Envelope) {
         let local_node = &self.deps.local_node;
         let cluster = local_node.cluster();
-        // A cluster that knows the data directory of a new node was formed with it.
-        let is_own =
-            envelope.cluster == cluster || (cluster == [0; 16] && envelope.to == local_node.name());
-        if !is_own && envelope.cluster != [0; 16] {
+        // A node without a cluster recognises its own by the call's receiver: only that cluster knows its incarnation.
+        let is_own_cluster = envelope.cluster == cluster
+            || (cluster == NO_CLUSTER && envelope.to == local_node.name());
+        if !is_own_cluster && envelope.cluster != NO_CLUSTER {
             let node = envelope.from.node;
-            let sighting = if cluster == [0; 16] {
+            let sighting = if cluster == NO_CLUSTER {
                 Sighting::CalledWithoutData { node }
             } else {
                 Sighting::Called { node }
@@ -208,8 +225,8 @@ impl PeerService {
         }
     }
 
-    /// Returns true if the caller was a member of this cluster and was removed. Until the membership
-    /// has changed, the others may still need its vote.
+    /// Returns true if the caller was removed from this cluster: from the plan, and from Raft's membership. While it is
+    /// missing only from the plan, the others may still need its vote.
     fn has_removed(&self, envelope: &Envelope) -> Result<bool, Refused> {
         let cluster = self.deps.local_node.cluster();
         let from = envelope.from.node;
@@ -219,6 +236,7 @@ impl PeerService {
             return Ok(false);
         }
         let plan = query::membership_plan(&*self.deps.state.view()).map_err(refused)?;
+        // The membership plan gives out ids in order. So an id below `next_node` that it lacks was removed.
         Ok(plan.is_some_and(|plan| {
             plan.cluster == cluster && from < plan.next_node && !plan.members.contains_key(&from)
         }))
@@ -228,7 +246,7 @@ impl PeerService {
     async fn join_cluster(&self, cluster: [u8; 16]) -> Result<(), Refused> {
         let _joining = self.joining.lock().await;
         let known = self.deps.local_node.cluster();
-        if known == [0; 16] {
+        if known == NO_CLUSTER {
             let joined = self.deps.local_node.join(cluster, &self.deps.log, &self.deps.state);
             return joined.await.map_err(refused);
         }
@@ -239,13 +257,18 @@ impl PeerService {
         self.received_from(envelope).inc_by(bytes as u64);
     }
 
+    /// Answers a single call. `caller` is the identity that the connection's certificate proves.
     async fn answer(&self, caller: Caller, frame: Bytes) -> Result<Bytes, Refused> {
         let (envelope, body) = Envelope::decode(&frame).map_err(refused)?;
         caller.check(envelope.from.node)?;
+
+        // First the calls with which nodes form or join a cluster. They skip `admit`, because the sender is not a
+        // member yet.
         if matches!(envelope.kind, Kind::Introduce | Kind::IntroduceToForm) {
             let cluster = self.deps.local_node.cluster();
-            // The caller needs this answer to form a cluster with this node.
-            let is_forming = cluster == [0; 16] && envelope.cluster == [0; 16];
+            // With an answer, the caller could form a cluster with this node. So a node that must wait for an operator
+            // answers only `IntroduceToForm`.
+            let is_forming = cluster == NO_CLUSTER && envelope.cluster == NO_CLUSTER;
             if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
                 return Err(refused("this node waits for `quorate cluster form`"));
             }
@@ -272,6 +295,8 @@ impl PeerService {
         if envelope.kind == Kind::Form {
             return (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused);
         }
+
+        // All other calls come from members.
         self.admit(&envelope).await?;
         self.count_received(&envelope, frame.len());
         let body = frame.slice_ref(body);
@@ -341,6 +366,7 @@ impl PeerService {
                 self.deps.announced.heard(envelope.from.node, member, self.deps.driver.now());
                 Ok(Bytes::new())
             }
+            // Only `AppendStream` gets here. The other kinds were answered above.
             Kind::AppendStream
             | Kind::Introduce
             | Kind::IntroduceToForm
@@ -350,7 +376,8 @@ impl PeerService {
         }
     }
 
-    /// Decodes an append or a heartbeat, and records what it says about its leader.
+    /// Decodes an append or a heartbeat, and records its arrival and the leader's commit index. Refuses it if the
+    /// leader lacks a committed entry.
     async fn receive_append(
         &self,
         leader: NodeId,
@@ -369,6 +396,9 @@ impl PeerService {
     }
 
     /// Begins to receive a snapshot, or continues an interrupted transfer.
+    ///
+    /// Throughout a transfer, the answer `Next` names the chunk that this node needs, and `Vote` ends the transfer.
+    /// That vote is the sender's own if this node has the snapshot, and a higher one if it follows a later leader.
     async fn begin_snapshot(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
         if let Some(vote) = self.higher_vote(&begin).await? {
             return Ok(SnapshotAnswer::Vote(vote).encode());
@@ -401,26 +431,27 @@ impl PeerService {
     async fn take_chunk(&self, body: &Bytes) -> Result<Bytes, Refused> {
         let chunk = SnapshotChunk::decode(body).map_err(refused)?;
         let receiving = &mut self.transfers.lock().await.receiving;
-        let Some(open) = receiving.as_mut().filter(|open| open.id == chunk.id) else {
+        let Some(transfer) = receiving.as_mut().filter(|transfer| transfer.id == chunk.id) else {
             return Err(refused("this snapshot is not being received"));
         };
-        if chunk.number < open.receiver.next_chunk() {
+        if chunk.number < transfer.receiver.next_chunk() {
             // The transport repeats a call whose answer was lost.
-            return Ok(SnapshotAnswer::Next(open.receiver.next_chunk()).encode());
+            return Ok(SnapshotAnswer::Next(transfer.receiver.next_chunk()).encode());
         }
-        let received = open.bytes + chunk.bytes.len() as u64;
+        let received = transfer.bytes + chunk.bytes.len() as u64;
         if let Err(refusal) = self.check_space(received).await {
             *receiving = None;
             return Err(refusal);
         }
-        if let Err(error) = open.receiver.accept(chunk.number, chunk.bytes).await {
+        if let Err(error) = transfer.receiver.accept(chunk.number, chunk.bytes).await {
             *receiving = None;
             return Err(refused(error));
         }
-        open.bytes = received;
-        Ok(SnapshotAnswer::Next(open.receiver.next_chunk()).encode())
+        transfer.bytes = received;
+        Ok(SnapshotAnswer::Next(transfer.receiver.next_chunk()).encode())
     }
 
+    /// Fails unless the disk has room for a state file of the `received` bytes, and a margin.
     async fn check_space(&self, received: u64) -> Result<(), Refused> {
         let disk = Arc::clone(&self.deps.disk);
         let free = self.deps.driver.blocking(move || disk.free_bytes());
@@ -434,8 +465,8 @@ impl PeerService {
         Ok(())
     }
 
-    /// Builds the new state file and compiles its module, and only then tells openraft. This
-    /// continues if the connection breaks. The leader's next call then returns at once.
+    /// Installs the received snapshot in a task of its own, which continues if the connection breaks. The leader's
+    /// next call then finds the snapshot installed.
     async fn install(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
         if let Some(vote) = self.higher_vote(&begin).await? {
             return Ok(SnapshotAnswer::Vote(vote).encode());
@@ -449,16 +480,17 @@ impl PeerService {
         answered.await.unwrap_or_else(|_| Err(refused("this node is stopping")))
     }
 
+    /// Builds the new state file and compiles its module, and only then gives the snapshot to openraft.
     async fn install_now(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
         let mut transfers = self.transfers.lock().await;
         if transfers.has_installed(&begin) {
             return Ok(SnapshotAnswer::Vote(begin.vote).encode());
         }
-        let Some(open) = transfers.receiving.take_if(|open| open.id == begin.id) else {
+        let Some(transfer) = transfers.receiving.take_if(|transfer| transfer.id == begin.id) else {
             return Err(refused("this snapshot is not being received"));
         };
-        let bytes = open.bytes;
-        let received = open.receiver.finish().await.map_err(refused)?;
+        let bytes = transfer.bytes;
+        let received = transfer.receiver.finish().await.map_err(refused)?;
         let view = received.view();
         let modules = Arc::clone(&self.deps.modules);
         let loading = move || query::load_active_module(&*view, &*modules);
@@ -483,13 +515,13 @@ impl PeerService {
 
     /// Delays an append while this node is behind with applying, or lacks memory or disk space.
     /// Heartbeats and votes are not delayed.
-    async fn hold(&self) -> Result<(), Refused> {
+    async fn wait_while_behind(&self) -> Result<(), Refused> {
         let started = self.deps.driver.now();
         while self.is_behind() {
-            if self.deps.driver.now().saturating_duration_since(started) > HOLD_MAX {
+            if self.deps.driver.now().saturating_duration_since(started) > APPEND_DELAY_MAX {
                 return Err(refused("this node is too far behind in applying"));
             }
-            self.deps.driver.sleep(HOLD_STEP).await;
+            self.deps.driver.sleep(APPEND_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -511,29 +543,32 @@ impl PeerService {
         received.get_or_create(&peer).clone()
     }
 
-    async fn appends(
+    /// Serves a stream of appends. `frames` are those after the opening `envelope`.
+    async fn serve_appends(
         self: Arc<Self>,
         envelope: &Envelope,
         frames: BoxStream<'static, Bytes>,
     ) -> Result<BoxStream<'static, Result<Bytes, Refused>>, Refused> {
         self.admit(envelope).await?;
-        let received = self.received_from(envelope);
+        let received_bytes = self.received_from(envelope);
         let raft = self.deps.consensus.raft().clone();
         let leader = envelope.from.node;
-        let open = self.succession.watch_stream(leader);
-        let ended = stream::once(async move { drop(open) });
+        // Dropping `stream_guard` tells `succession` that the leader may be gone. `ended` adds no frame: it only drops
+        // the guard after the last one.
+        let stream_guard = self.succession.watch_stream(leader);
+        let ended = stream::once(async move { drop(stream_guard) });
         let frames = frames.chain(ended.filter_map(|()| std::future::ready(None)));
         // A frame that is invalid or refused ends the stream.
         let requests = frames
             .then(move |body| {
                 let service = Arc::clone(&self);
-                received.inc_by(body.len() as u64);
+                received_bytes.inc_by(body.len() as u64);
                 async move {
                     let append = service.receive_append(leader, &body).await?;
-                    // The leader may need the answer to an empty append to commit earlier entries.
+                    // An empty append is never delayed, because the leader may need its answer to commit entries.
                     if !append.entries.is_empty() {
                         service.deps.apply_status.note_received(&append.entries);
-                        service.hold().await?;
+                        service.wait_while_behind().await?;
                     }
                     Ok(append)
                 }
@@ -571,7 +606,7 @@ impl Service for PeerService {
             if envelope.kind != Kind::AppendStream {
                 return Err(refused("this message does not open a stream"));
             }
-            self.appends(&envelope, frames).await
+            self.serve_appends(&envelope, frames).await
         })
     }
 }

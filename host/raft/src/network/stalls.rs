@@ -1,4 +1,4 @@
-//! Ends a stream of appends that brings no progress, so that openraft opens a new one.
+//! Ends a stream of appends that makes no progress, so that openraft opens a new one.
 //!
 //! Nothing else notices such a stream. Its connection shows signs of life, and heartbeats are sent separately.
 
@@ -76,11 +76,13 @@ struct WatchedStream<'a> {
     driver: Driver,
     /// The first entry that the follower has not acknowledged.
     next_index: u64,
-    /// The time from which the log has had this entry. `None` while the follower has all entries.
+    /// The time since which the follower has lacked entry `next_index`, although the leader's log has it. `None` while
+    /// the follower has all entries.
     lacks_since: Option<Instant>,
 }
 
 impl WatchedStream<'_> {
+    /// Returns the follower's next answer, or an error if the follower lacks an entry for longer than its patience.
     async fn next(&mut self) -> Option<Answer> {
         let stall = async {
             self.log.wait_for_entry(self.next_index).await;
@@ -94,6 +96,7 @@ impl WatchedStream<'_> {
             answer = self.answers.next() => answer?,
             () = stall => Err(self.report_stall()),
         };
+        // If the follower has acknowledged new entries, restart the clock. If it did so quickly, reset the patience.
         if let Ok(Ok(matched)) = &answer
             && matched.next_index() > self.next_index
         {

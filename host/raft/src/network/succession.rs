@@ -1,11 +1,14 @@
 //! Replaces a leader whose process has ended, without waiting for the election timeout.
 //!
-//! A follower that has lost the leader asks the other voters. If a majority has lost it, too, the follower
-//! transfers leadership in the leader's name, because the election after a transfer ignores leases. All
-//! followers choose the same successor, so the votes are not split.
+//! After a message from the leader, a voter normally rejects other candidates for a while: the leader's *lease*.
 //!
-//! Only the successor is told. openraft would end the lease of another voter for the whole term, and a single
-//! follower could then depose a leader that has survived.
+//! A follower has *lost* the leader if all streams from the leader have ended, and a call to it fails. It then asks
+//! the other voters. If a majority has lost the leader, the follower transfers leadership in the leader's name,
+//! because the election after a transfer ignores leases. All followers choose the same successor, so the votes are not
+//! split.
+//!
+//! The transfer is sent only to the successor. If a different voter got it, openraft would make this voter ignore the
+//! lease for the rest of the term. Should the leader have survived, a single follower could then depose it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,7 +30,7 @@ use crate::types::{NodeId, TypeConfig, Vote};
 #[derive(Clone)]
 pub(super) struct Succession {
     deps: Arc<PeerServiceDeps>,
-    /// Has a receiver for each open stream of appends.
+    /// Has a receiver for each open stream of appends, so `closed` waits until all streams have ended.
     streams: watch::Sender<()>,
 }
 
@@ -36,7 +39,8 @@ impl Succession {
         Self { deps, streams: watch::Sender::new(()) }
     }
 
-    /// Watches a stream of appends from `leader`. Drop the result when the stream ends.
+    /// Watches a stream of appends from `leader`. Drop the result when the stream ends. This node then tries to replace
+    /// the leader in two ways at the same time: at once, and after the lease.
     pub(super) fn watch_stream(&self, leader: NodeId) -> oneshot::Sender<()> {
         let (open, ended) = oneshot::channel();
         let this = self.clone();
@@ -50,7 +54,8 @@ impl Succession {
         open
     }
 
-    /// Finds out if this node has lost its leader.
+    /// Finds out if this node has lost its leader. `is_gone` is true if the leader cannot be reached, this node is a
+    /// voter, and its vote has not changed during the check.
     pub(super) async fn leader_loss(&self) -> Result<LeaderLoss, Stopped> {
         let before = self.own_state().await?;
         let leader = before.vote.leader_id.voted_for;
@@ -73,7 +78,7 @@ impl Succession {
         Ok(LeaderLoss { is_gone: is_gone && is_voter && now.vote == before.vote, ..now })
     }
 
-    /// Returns this node's vote, log and fitness. `is_gone` is always false.
+    /// Returns this node's vote, its last entry, and whether it is fit to lead. `is_gone` is always false.
     async fn own_state(&self) -> Result<LeaderLoss, Stopped> {
         let is_fit = !*self.deps.is_drained.borrow() && !self.deps.reserve.is_low();
         let read = move |state: &RaftState<TypeConfig>| {
@@ -97,7 +102,7 @@ impl Succession {
             let answer = self.call(node, Kind::LeaderLoss, &[]).await?.ok()?;
             Some((node, LeaderLoss::decode(&answer).ok()?))
         }));
-        // A silent voter may be a candidate that still writes its vote.
+        // Give up if a voter stays silent. It may already be a candidate that is writing its vote to disk.
         let Ok(answers) = timeout(self.deps.timing.lease() / 2, asking).await else {
             return Ok(());
         };
@@ -114,7 +119,7 @@ impl Succession {
             .max_by_key(|(node, voter)| (voter.last_log_id, voter.is_fit, Reverse(**node)));
         let successor = best.map_or(own, |(node, _)| *node);
         tracing::info!(leader, successor, "a majority has lost the leader");
-        // The successor ignores all transfers but the first, which changes its vote.
+        // Several followers may send this transfer. The first one changes the successor's vote, so it ignores the rest.
         if successor == own {
             let transfer = TransferLeaderRequest::new(loss.vote, own, None);
             let _ = self.deps.consensus.raft().handle_transfer_leader(transfer).await;
@@ -125,21 +130,23 @@ impl Succession {
         Ok(())
     }
 
-    /// Starts an election as soon as the lease of `leader` is over, for the case that too few voters have
+    /// Starts an election as soon as the lease of `leader` is over, in case too few voters have
     /// answered. Nothing happens if this node or a majority still hears a leader.
     async fn elect_after_lease(&self, leader: NodeId) -> Result<(), Stopped> {
         let PeerServiceDeps { consensus, local_node, driver, timing, .. } = &*self.deps;
-        // Voters begin one after the other, because candidates at the same time split the votes.
+        // Candidates at the same time would split the votes. So the voters begin in the order of their ids, one
+        // heartbeat apart.
         let voters = consensus.membership().voters.all();
         let own = local_node.name().node;
-        let earlier = voters.range(..own).filter(|node| **node != leader).count() as u32;
+        let rank = voters.range(..own).filter(|node| **node != leader).count() as u32;
         // The lease begins shortly after the last append has arrived.
         let margin = timing.heartbeat / 4;
-        driver.sleep(timing.lease() + margin + timing.heartbeat * earlier).await;
+        driver.sleep(timing.lease() + margin + timing.heartbeat * rank).await;
         // This node may have voted for another candidate, and must give it time to win.
         let state = self.own_state().await?;
         if follows(&state.vote, leader) && state.is_fit {
-            consensus.raft().trigger().elect(true).await.map_err(|_| Stopped)?;
+            let with_pre_vote = true;
+            consensus.raft().trigger().elect(with_pre_vote).await.map_err(|_| Stopped)?;
         }
         Ok(())
     }
@@ -159,6 +166,7 @@ impl Succession {
     }
 }
 
+/// In openraft, a vote is `committed` once its candidate has won the election.
 fn follows(vote: &Vote, leader: NodeId) -> bool {
     vote.committed && vote.leader_id.voted_for == leader
 }

@@ -49,8 +49,8 @@ const READ_STEP_BYTES: usize = 64 << 10;
 
 /// Limit of served connections. Each of the other nodes needs only a few.
 const CONNECTIONS_MAX: usize = 1024;
-/// Connections from one address that have not proven yet that they come from a node.
-const STRANGERS_PER_ADDRESS: usize = 16;
+/// Maximum number of connections from one address that are still in their handshake, and so may come from anybody.
+const HANDSHAKES_PER_ADDRESS: usize = 16;
 /// Pause after a connection could not be accepted, for example because there are no file
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -64,8 +64,8 @@ const ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// Time to send a request. Without it, a large request to a peer that has lost power blocks for minutes.
 const SEND_TIME_MAX: Duration = Duration::from_secs(30);
-/// The caller does not use a connection again that was idle for this time. The other side waits twice
-/// as long.
+/// The caller does not reuse a connection that was idle for this long. The server closes an idle connection only after
+/// twice this time, so it never closes one that is about to be used.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +92,7 @@ pub struct TcpTransport {
     driver: Driver,
     /// `None` for connections without encryption.
     tls: Option<watch::Receiver<Tls>>,
+    /// Open connections that wait for their next call.
     idle: Arc<Mutex<BTreeMap<Target, Vec<Idle>>>>,
 }
 
@@ -114,7 +115,7 @@ impl TcpTransport {
         Self { driver, tls, idle: Arc::default() }
     }
 
-    /// Takes an unused connection that is not too old.
+    /// Takes an idle connection to `target`. Also closes the connections to any target that were idle for too long.
     fn take_idle(&self, target: &Target) -> Option<Connection> {
         let now = self.driver.now();
         let mut idle = self.idle.lock();
@@ -125,7 +126,8 @@ impl TcpTransport {
         Some(idle.get_mut(target)?.pop()?.connection)
     }
 
-    fn keep(&self, target: Target, connection: Connection) {
+    /// Stores a connection for reuse.
+    fn put_idle(&self, target: Target, connection: Connection) {
         let mut idle = self.idle.lock();
         idle.entry(target).or_default().push(Idle { since: self.driver.now(), connection });
     }
@@ -134,25 +136,27 @@ impl TcpTransport {
         if let Some(mut connection) = self.take_idle(target) {
             // The connection may be dead because the peer has restarted. Try again with a new one.
             if let Ok(answer) = connection.call(request).await {
-                return self.finish(target, connection, answer);
+                return self.finish_call(target, connection, answer);
             }
         }
         let mut connection = self.connect(target).await?;
         let answer = connection.call(request).await;
         let answer = answer.map_err(|error| link_error(&target.address, &error))?;
-        self.finish(target, connection, answer)
+        self.finish_call(target, connection, answer)
     }
 
-    /// Opens a connection for calls. If the caller gives up, the connection is kept for the next
-    /// call. Otherwise a vote would never succeed with a slow name server, because votes have
-    /// little time.
+    /// Opens a connection for calls, in a task of its own. If the caller gives up, the task still connects, and keeps
+    /// the connection for the next call.
+    ///
+    /// Vote requests need this. Their timeout is short, so with a slow name server, each one would end too early.
     async fn connect(&self, target: &Target) -> Result<Connection, LinkError> {
         let (done, opened) = oneshot::channel();
-        let (transport, opening) = (self.clone(), target.clone());
+        let (transport, task_target) = (self.clone(), target.clone());
         self.driver.task(async move {
-            let opened = transport.open(&opening, Purpose::Calls).await;
+            let opened = transport.open(&task_target, Purpose::Calls).await;
+            // If the caller is gone, `send` fails and gives the result back.
             if let Err(Ok(connection)) = done.send(opened) {
-                transport.keep(opening, connection);
+                transport.put_idle(task_target, connection);
             }
         });
         let address = target.address.clone();
@@ -160,6 +164,7 @@ impl TcpTransport {
         opened.await.unwrap_or_else(stopped)
     }
 
+    /// Connects, checks the peer's certificate, and sends [`HELLO`].
     async fn open(&self, target: &Target, purpose: Purpose) -> Result<Connection, LinkError> {
         let address = &target.address;
         let unreachable = |error: io::Error| LinkError::Unreachable {
@@ -175,6 +180,7 @@ impl TcpTransport {
         let mut connection = match tls {
             Some(tls) => {
                 let stream = tls.connect(tls::ANY_NODE, socket).await.map_err(unreachable)?;
+                // The handshake has shown only that the peer is some node. The id 0 asks for no more than that.
                 if target.node != 0 {
                     tls::check_peer(stream.get_ref().1, target.node).map_err(unreachable)?;
                 }
@@ -191,13 +197,14 @@ impl TcpTransport {
         Ok(connection)
     }
 
-    fn finish(
+    /// Keeps the connection for the next call, and returns the answer.
+    fn finish_call(
         &self,
         target: &Target,
         connection: Connection,
         answer: Result<Bytes, Refused>,
     ) -> Result<Bytes, LinkError> {
-        self.keep(target.clone(), connection);
+        self.put_idle(target.clone(), connection);
         answer.map_err(|refused| refusal(&target.address, refused))
     }
 }
@@ -247,7 +254,8 @@ impl Link for TcpLink {
             let accepted = accepted.map_err(|error| link_error(&address, &error))?;
             accepted.map_err(|refused| refusal(&address, refused))?;
             let Connection { reader, writer } = connection;
-            // Send and receive at the same time, so that neither side blocks the other.
+            // Send and receive at the same time, so that neither side blocks the other. There is no task for sending:
+            // each poll of the answers also polls `sending`, whose error appears among the answers.
             let mut sending = Box::pin(send_all(writer, frames).fuse());
             let mut receiving = receive_all(reader).boxed();
             let answers = stream::poll_fn(move |context| match sending.poll_unpin(context) {
@@ -287,8 +295,8 @@ impl Connection {
         Self { reader: BufReader::new(Box::new(reader)), writer: Box::new(writer) }
     }
 
-    /// Sends a request and waits for the answer. The first frame of a stream is also answered, by
-    /// an empty frame.
+    /// Sends a request and waits for the answer. This also opens a stream, whose first frame is answered by an empty
+    /// one. The outer error means that the connection has failed, and the inner one that the peer has refused.
     async fn call(&mut self, request: &Bytes) -> io::Result<Result<Bytes, Refused>> {
         timeout(SEND_TIME_MAX, write_frame(&mut self.writer, FrameKind::Data, request)).await??;
         let answer = receive(&mut self.reader, SILENCE_MAX).await?;
@@ -320,6 +328,7 @@ async fn write_frame(
             format!("a frame of {} bytes; at most {FRAME_BYTES_MAX} are sent", payload.len()),
         ));
     };
+    // The length overwrites the first four bytes, and the kind stays in the fifth.
     let mut header = [kind as u8; 5];
     header[..4].copy_from_slice(&length.to_le_bytes());
     writer.write_all_buf(&mut Buf::chain(&header[..], payload)).await?;
@@ -333,6 +342,7 @@ async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
     silence_max: Duration,
 ) -> io::Result<Option<(FrameKind, Bytes)>> {
+    // The header has four bytes for the length, and one for the kind.
     let mut header = BytesMut::with_capacity(5);
     while header.len() < 5 {
         let mut rest = (&mut *reader).take(5 - header.len() as u64);
@@ -367,7 +377,8 @@ fn cut_off() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the connection ended in the middle of a frame")
 }
 
-/// Waits for the next request or answer. Returns `None` if the peer has closed the connection.
+/// Waits for the next request, answer or refusal, and skips signs of life. Returns `None` if the peer has closed the
+/// connection.
 async fn receive(
     reader: &mut (impl AsyncRead + Unpin),
     silence_max: Duration,
@@ -388,6 +399,7 @@ async fn receive(
 fn receive_all(
     reader: impl AsyncRead + Unpin + Send + 'static,
 ) -> impl Stream<Item = io::Result<Result<Bytes, Refused>>> + Send + 'static {
+    // After an error, the state has no reader, which ends the stream.
     stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         match receive(&mut reader, SILENCE_MAX).await {
@@ -455,8 +467,8 @@ impl Incoming {
         driver: Driver,
         mut stopping: watch::Receiver<bool>,
     ) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let strangers = Arc::new(AddressCounts::default());
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let handshakes = Arc::new(AddressCounts::default());
         let log_limit = Arc::new(RateLimit::for_log(driver.now()));
         loop {
             let accepted = tokio::select! {
@@ -464,23 +476,26 @@ impl Incoming {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             };
             let Some((socket, remote)) = accepted else { continue };
-            let Some(stranger) = strangers.acquire(remote.ip(), STRANGERS_PER_ADDRESS) else {
+            let Some(handshake_slot) = handshakes.acquire(remote.ip(), HANDSHAKES_PER_ADDRESS)
+            else {
                 continue;
             };
-            let (service, places) = (Arc::clone(&service), Arc::clone(&places));
+            let service = Arc::clone(&service);
+            let permits = Arc::clone(&permits);
             let tls = tls.as_ref().map(|tls| tls.borrow().clone());
             let mut stopping = stopping.clone();
             let (log_limit, clock) = (Arc::clone(&log_limit), driver.clone());
             driver.task(async move {
                 let serving = async {
-                    let (reader, writer, caller) = admit(socket, remote, tls).await?;
-                    drop(stranger);
-                    let _place = places.try_acquire().map_err(|_| {
+                    let (reader, writer, caller) = identify_caller(socket, remote, tls).await?;
+                    drop(handshake_slot);
+                    let _permit = permits.try_acquire().map_err(|_| {
                         io::Error::other("there are too many connections of other nodes")
                     })?;
-                    Ok::<_, io::Error>(serve_calls(reader, writer, caller, service).await)
+                    Ok::<_, io::Error>(serve_connection(reader, writer, caller, service).await)
                 };
                 tokio::select! {
+                    // The outer error refuses a connection. The inner one ends a connection that was accepted.
                     served = serving => match served {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => {
@@ -488,6 +503,7 @@ impl Incoming {
                         }
                         // Monitoring may connect and send nothing.
                         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                        // `dropped` counts the warnings that the rate limit has suppressed since the last one.
                         Err(error) => if let Some(dropped) = log_limit.admit(clock.now()) {
                             tracing::warn!(%remote, %error, dropped, "refused a connection to the raft port");
                         },
@@ -513,7 +529,7 @@ async fn accept<T>(accepting: impl Future<Output = io::Result<T>>) -> Option<T> 
 }
 
 /// Completes the TLS handshake, and finds out which node has connected.
-async fn admit(
+async fn identify_caller(
     socket: TcpStream,
     remote: SocketAddr,
     tls: Option<Tls>,
@@ -533,7 +549,8 @@ async fn admit(
     Ok((Box::new(reader), Box::new(writer), caller))
 }
 
-async fn serve_calls(
+/// Reads [`HELLO`] and the purpose of the connection, and then serves its calls or its stream.
+async fn serve_connection(
     reader: impl AsyncRead + Unpin + Send + 'static,
     mut writer: impl AsyncWrite + Unpin,
     caller: Caller,
@@ -544,8 +561,6 @@ async fn serve_calls(
     timeout(SILENCE_MAX, reader.read_exact(&mut hello)).await??;
     match hello.split_last() {
         Some((purpose, HELLO)) if *purpose == Purpose::Calls as u8 => {
-            // The caller stops using idle connections earlier, so it never uses one that is closed
-            // here.
             while let Some(Ok(request)) = receive(&mut reader, 2 * IDLE_TIME_MAX).await? {
                 let answer = Arc::clone(&service).call(caller, request);
                 let answer = alive_until(&mut writer, answer).await?;
@@ -579,7 +594,7 @@ async fn serve_stream(
     caller: Caller,
     service: Arc<dyn Service>,
 ) -> io::Result<()> {
-    // A broken connection ends the stream of requests.
+    // The stream of requests ends at a broken connection or a refusal. Both become `None` here.
     let requests = receive_all(reader)
         .map(|received| received.ok()?.ok())
         .take_while(|request| std::future::ready(request.is_some()))
@@ -589,6 +604,7 @@ async fn serve_stream(
         Ok(answers) => answers,
         Err(refused) => return write_answer(&mut writer, Err(refused)).await,
     };
+    // An empty frame accepts the stream.
     write_frame(&mut writer, FrameKind::Data, &[]).await?;
     while let Some(answer) = alive_until(&mut writer, answers.next()).await? {
         write_answer(&mut writer, answer).await?;

@@ -1,8 +1,11 @@
 //! Mutual TLS between nodes, and between operators and nodes.
 //!
-//! Both sides show a certificate of the cluster's own certificate authority. They check only the
-//! names `node` and `node-2` or `seat-2`, so a certificate stays valid if a server moves. The host in the
-//! certificate of a node is for clients of the HTTP API.
+//! Both sides show a certificate of the cluster's own certificate authority. The certificate of a node has these names:
+//!
+//! - `node`, which all nodes share.
+//! - Its hosts. Only clients of the HTTP API check these, so a node can move without a new certificate for its peers.
+//! - Its identity: `node-2` for one node id, or `seat-2` for all ids of a [seat](crate::seat). A seat is a stable
+//!   position in the cluster, whose node gets a new id with each new data directory.
 
 use std::fmt;
 use std::io;
@@ -44,8 +47,10 @@ pub fn seat_name(seat: u64) -> String {
     format!("seat-{seat}")
 }
 
-/// Returns the seat that a certificate with these names belongs to. In the certificate of a single node, such
-/// a name is only that of its host. The own name comes after those of the hosts.
+/// Returns the seat that a certificate with these names belongs to.
+///
+/// A host may happen to be called `seat-2`, and that must give no rights. So the certificate of a single node has no
+/// seat. In any other one, only the last such name counts, because [`seat_names`] puts the seat after the hosts.
 pub fn named_seat(names: &[String]) -> Option<u64> {
     if named_node(names).is_some() {
         return None;
@@ -61,7 +66,7 @@ pub fn is_for_node(names: &[String], node: NodeId) -> bool {
 /// Checks that the certificate of the other side is valid for a node.
 pub(super) fn check_peer(connection: &rustls::CommonState, node: NodeId) -> io::Result<()> {
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
-    let names = certificate.map(names).unwrap_or_default();
+    let names = certificate.map(dns_names).unwrap_or_default();
     if is_for_node(&names, node) {
         return Ok(());
     }
@@ -81,8 +86,8 @@ pub fn seat_names(seat: u64, hosts: &[String]) -> Vec<String> {
     [ANY_NODE.to_owned()].into_iter().chain(hosts).chain([seat_name(seat)]).collect()
 }
 
-/// Returns `None` if no certificate can have this host, or if it is the name of a node or an operator, whose
-/// rights it would give.
+/// Returns a host in the form that a certificate has. Returns `None` if it is not a valid name or address. Also if it
+/// looks like the name of a node or an operator, because it would give their rights.
 fn host_name(host: &str) -> Option<String> {
     let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
     let is_reserved = host == ANY_NODE
@@ -98,11 +103,12 @@ fn host_name(host: &str) -> Option<String> {
 #[derive(Clone)]
 pub struct Tls {
     server: Arc<ServerConfig>,
-    /// Asks for no certificate.
+    /// For the HTTP API: asks the client for no certificate.
     public_server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    /// Checks certificates as the other nodes do. [`Tls::check`] applies it to this process's own.
     verifier: Arc<dyn ClientCertVerifier>,
-    /// The own certificate, and then the intermediate ones.
+    /// This process's certificate, and then the intermediate ones.
     certificates: Arc<[CertificateDer<'static>]>,
 }
 
@@ -122,7 +128,7 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// `certificates` begins with the own certificate. Does not check if it is valid now.
+    /// `certificates` begins with this process's certificate. Does not check if it is valid now.
     ///
     /// # Errors
     /// If a certificate cannot be parsed, or the key belongs to another certificate.
@@ -160,7 +166,7 @@ impl Tls {
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(trusted)
             .with_client_auth_cert(certificates.clone(), key)?;
-        // No resumption: each connection must check the certificate again, which may have ended.
+        // No resumption: each connection must check the certificate again, which may have expired.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
@@ -173,54 +179,55 @@ impl Tls {
         })
     }
 
-    /// Returns the names in the own certificate.
+    /// Returns the names in this process's certificate.
     pub fn names(&self) -> Vec<String> {
-        self.certificates.first().map(names).unwrap_or_default()
+        self.certificates.first().map(dns_names).unwrap_or_default()
     }
 
-    /// Returns the IP addresses in the own certificate.
+    /// Returns the IP addresses in this process's certificate.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let Some(own) = self.certificates.first() else { return Vec::new() };
         let Ok(certificate) = webpki::EndEntityCert::try_from(own) else { return Vec::new() };
-        // webpki can check an address, but not list them. In DER, one follows 0x87 and its length.
-        let address = |at: usize| match &own[at..] {
+        // webpki can check an address, but not list them. So search the certificate's bytes for candidates, and let
+        // webpki check each one. In DER, an IP address follows the tag 0x87 and its length of 4 or 16 bytes.
+        let candidate_at = |at: usize| match &own[at..] {
             [0x87, 4, rest @ ..] => rest.first_chunk::<4>().copied().map(IpAddr::from),
             [0x87, 16, rest @ ..] => rest.first_chunk::<16>().copied().map(IpAddr::from),
             _ => None,
         };
         let is_named =
             |ip: &IpAddr| certificate.verify_is_valid_for_subject_name(&(*ip).into()).is_ok();
-        (0..own.len()).filter_map(address).filter(is_named).collect()
+        (0..own.len()).filter_map(candidate_at).filter(is_named).collect()
     }
 
-    /// Checks that the others accept the own certificate.
+    /// Checks that the others accept this process's certificate.
     ///
     /// # Errors
     /// If the certificate is not valid at `now`, or not from a trusted authority.
     pub fn check(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let (own, between) =
+        let (own, intermediates) =
             self.certificates.split_first().ok_or(CertificateError::BadEncoding)?;
-        match self.verifier.verify_client_cert(own, between, now) {
+        match self.verifier.verify_client_cert(own, intermediates, now) {
             Ok(_) => Ok(()),
             Err(rustls::Error::InvalidCertificate(error)) => Err(error),
             Err(_) => Err(CertificateError::BadEncoding),
         }
     }
 
-    /// Returns the end of the own certificate, in seconds since the Unix epoch.
+    /// Returns the expiry time of this process's certificate, in seconds since the Unix epoch.
     pub fn ends_at(&self) -> Option<u64> {
-        // The error names the end, so this needs no parser for certificates.
-        let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-        match self.check(never) {
+        // A check in the far future fails with the expiry time, so this needs no parser for certificates.
+        let far_future = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+        match self.check(far_future) {
             Err(CertificateError::ExpiredContext { not_after, .. }) => Some(not_after.as_secs()),
             _ => None,
         }
     }
 
-    /// Completes the handshake with a node. Its certificate must have the name.
+    /// Completes the handshake with a node. Its certificate must have `name`.
     ///
     /// # Errors
-    /// If one side does not accept the other, or after 5 s. The other side may refuse the own
+    /// If one side does not accept the other, or after 5 s. The other side may refuse this process's
     /// certificate later: then the first read fails.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
@@ -244,7 +251,7 @@ impl Tls {
     ) -> io::Result<(server::TlsStream<TcpStream>, Vec<String>)> {
         let stream = handshake(&self.server, socket).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let names = certificate.map(names).unwrap_or_default();
+        let names = certificate.map(dns_names).unwrap_or_default();
         Ok((stream, names))
     }
 
@@ -268,8 +275,8 @@ async fn handshake(
     timeout(HANDSHAKE_TIME, accepting).await?.map_err(explain)
 }
 
-/// Returns the DNS names in a certificate.
-fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
+/// Returns the DNS names in a certificate, or none if it cannot be parsed.
+fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let certificate = webpki::EndEntityCert::try_from(certificate);
     let names = |certificate: &webpki::EndEntityCert<'_>| {
         certificate.valid_dns_names().map(str::to_owned).collect()
@@ -277,7 +284,7 @@ fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     certificate.as_ref().map(names).unwrap_or_default()
 }
 
-/// Returns true if a read failed because the other side does not accept the own certificate.
+/// Returns true if a read failed because the other side does not accept this process's certificate.
 pub fn is_refused_certificate(error: &io::Error) -> bool {
     use rustls::AlertDescription::*;
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());

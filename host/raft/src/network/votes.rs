@@ -1,4 +1,6 @@
 //! Records which voters answer while this node is a candidate.
+//!
+//! The task `election_log` takes the answers, to log why there is no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +10,11 @@ use parking_lot::{Mutex, MutexGuard};
 use super::super::types::NodeId;
 use super::LinkError;
 
-/// The last answer of each voter to a vote request. Cheap to clone. All clones are the same.
+/// The last answer of each voter to a vote request. Clones share the answers.
 #[derive(Debug, Clone, Default)]
 pub struct Votes(Arc<Mutex<Answers>>);
 
-/// An error is the reason why there is no answer.
+/// `Ok` if the voter has answered, even with a no. An error is the reason why there is no answer.
 type Answers = BTreeMap<NodeId, Result<(), String>>;
 
 impl Votes {

@@ -1,4 +1,4 @@
-//! The messages with which an invited node joins, and a member tells its addresses.
+//! The messages with which an invited node joins, and a member announces its addresses.
 //!
 //! ```text
 //! announcement   member: incarnation [16] | raft, client, admin and name, each with a u32 length
@@ -8,9 +8,11 @@
 //!                       | 2, then the reason of the refusal
 //! ```
 //!
-//! A proof is a keyed BLAKE3 hash of the fields before it. Only the invited node and the members
-//! know the key, so each side knows that it talks to the right one. The proof does not hide
-//! anything.
+//! The *incarnation* is the random id of the node's data directory.
+//!
+//! A *proof* shows that the sender knows the key from the join token. Only the invited node and the members have this
+//! key. The proof is a keyed BLAKE3 hash: of the node's id and `member` in a request, and of the cluster id in an
+//! answer. These messages have no encryption of their own.
 
 use bytes::Bytes;
 use quorate_core::codec::{DecodeError, RecordReader, RecordWriter};
@@ -53,7 +55,7 @@ impl JoinRequest {
         out.finish()
     }
 
-    /// `node` is the sender of the envelope.
+    /// The body has no node id. `node` is the sender, as named in the envelope that precedes the body.
     pub(in super::super) fn decode(node: NodeId, body: &[u8]) -> Result<Self, Error> {
         let mut input = RecordReader::new(body);
         let request = Self { node, member: decode_member(&mut input)?, proof: input.array()? };
@@ -103,9 +105,9 @@ impl JoinAnswer {
         let answer = match input.u8()? {
             0 => Self::Joined { cluster: input.array()?, proof: input.array()? },
             1 => Self::NotLeader {
-                leader: Some(rest(&mut input)?).filter(|address| !address.is_empty()),
+                leader: Some(remaining_text(&mut input)?).filter(|address| !address.is_empty()),
             },
-            2 => Self::Refused { reason: rest(&mut input)? },
+            2 => Self::Refused { reason: remaining_text(&mut input)? },
             other => {
                 let value = other.into();
                 return Err(DecodeError::Unknown { what: "answer to a joining node", value }.into());
@@ -116,7 +118,7 @@ impl JoinAnswer {
     }
 }
 
-fn rest(input: &mut RecordReader<'_>) -> Result<String, DecodeError> {
+fn remaining_text(input: &mut RecordReader<'_>) -> Result<String, DecodeError> {
     String::from_utf8(input.rest().to_vec()).map_err(|_| DecodeError::Utf8)
 }
 
@@ -140,6 +142,7 @@ mod tests {
     #[test]
     fn both_sides_prove_that_they_know_the_key() {
         let member = Member { raft: "10.0.0.4:7401".to_owned(), ..Member::default() };
+        // Node 4 joins the cluster `[7; 16]`. The right key is `[1; 32]`.
         let request = JoinRequest::new(4, member, &[1; 32]);
         let received = JoinRequest::decode(4, &request.encode()).unwrap();
         assert!(received.is_proven(&[1; 32]));

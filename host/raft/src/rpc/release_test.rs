@@ -1,4 +1,7 @@
 //! The messages between nodes, as the releases send and expect them.
+//!
+//! Each test encodes sample messages, and compares them with a file of bytes that a release has written. The values in
+//! the samples are arbitrary, but must not change. The tests are named after the commits of those releases.
 
 use openraft::entry::EntryPayload;
 use quorate_core::module::ModuleHash;
@@ -11,11 +14,12 @@ use crate::types::{Entry, EntryBytes, Member};
 /// Decodes a message, and encodes it again.
 type RoundTrip = fn(&Bytes) -> Bytes;
 
-/// Name, encoding and decoder of each message.
+/// The name, the bytes and the [`RoundTrip`] of each sample.
 #[derive(Default)]
 struct Messages(Vec<(String, Bytes, RoundTrip)>);
 
 impl Messages {
+    /// Adds samples of one kind of message. They get the names `NAME-0`, `NAME-1` and so on.
     fn add<B: Into<Bytes>>(
         &mut self,
         name: &str,
@@ -27,6 +31,8 @@ impl Messages {
         }
     }
 
+    /// Checks that each sample survives its round trip, and has the `released` bytes. That text has a line `NAME HEX`
+    /// for each sample, in the order in which they were added.
     fn assert_bytes(&self, released: &str) {
         let mut lines = String::new();
         for (name, bytes, round_trip) in &self.0 {
@@ -37,6 +43,7 @@ impl Messages {
     }
 }
 
+/// Node 2 leads in term 7.
 fn vote() -> Vote {
     Vote::new_committed(7, 2)
 }
@@ -57,10 +64,11 @@ fn member() -> Member {
 fn add_raft_messages(all: &mut Messages) {
     let payloads = [EntryPayload::Blank, EntryPayload::Normal(EntryBytes("entry".into()))];
     let entries = (10..).zip(payloads).map(|(n, payload)| Entry { log_id: log_id(n), payload });
-    let append = |at: Option<u64>, entries| AppendEntriesRequest {
+    // An append whose entries follow the index `previous`.
+    let append = |previous: Option<u64>, entries| AppendEntriesRequest {
         vote: vote(),
-        prev_log_id: at.map(log_id),
-        leader_commit: at.map(|at| log_id(at - 1)),
+        prev_log_id: previous.map(log_id),
+        leader_commit: previous.map(|index| log_id(index - 1)),
         entries,
     };
     let appends = [append(Some(9), entries.collect()), append(None, Vec::new())];
@@ -153,7 +161,8 @@ fn add_member_messages(all: &mut Messages) {
     });
 }
 
-fn add_questions(all: &mut Messages) {
+/// Adds the calls that ask a member about its data, its feature levels and a module, with their answers.
+fn add_status_messages(all: &mut Messages) {
     all.add("digest-index", [encode_digest_index(9)], |body| {
         encode_digest_index(decode_digest_index(body).unwrap()).into()
     });
@@ -215,7 +224,7 @@ fn messages_have_the_bytes_of_release_386b63d() {
     add_raft_messages(&mut all);
     add_snapshot_messages(&mut all);
     add_member_messages(&mut all);
-    add_questions(&mut all);
+    add_status_messages(&mut all);
     all.assert_bytes(include_str!("../../tests/releases/386b63d-messages.hex"));
 }
 
@@ -239,14 +248,17 @@ fn later_messages_have_the_bytes_of_release_c2d24d7b() {
 
 #[test]
 fn transfer_ends_only_the_lease_of_the_leader_in_the_term_before() {
+    // Node 3 campaigns in term 8: once by itself, and once as the successor of the leader of term 7.
     let mut request = VoteRequest::new(Vote::new(8, 3), Some(log_id(9)));
     let ordinary = encode_vote_request(&request);
     request.leadership_transfer_from = Some(vote());
     let transfer = encode_vote_request(&request);
+    // Returns the leader whose lease a voter with the vote `own` ignores for this request.
     let ended_lease = |body, own| decode_vote_request(body, own).unwrap().leadership_transfer_from;
 
     assert_eq!(ended_lease(&transfer, vote()), Some(vote()));
     assert_eq!(ended_lease(&ordinary, vote()), None);
+    // The voter follows a leader of term 6, a leader of term 8, or a candidate of term 7 that has not won.
     for other in [Vote::new_committed(6, 2), Vote::new_committed(8, 1), Vote::new(7, 1)] {
         assert_eq!(ended_lease(&transfer, other), None, "{other}");
     }

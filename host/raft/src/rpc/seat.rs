@@ -1,10 +1,13 @@
 //! The messages with which a node without data takes its [seat](crate::seat).
 //!
+//! A seat is a stable position in the cluster, such as "pod 2". Each time its node begins with a new data directory,
+//! the node gets a new id: first 2, then 1002, and so on.
+//!
 //! ```text
 //! request   member | name of the cluster, with a u32 length
-//! answer    kind u8: 0, then the cluster id [16] and the node's id u64
-//!                  | 1
-//!                  | 2, 3 or 4, then a string with a u32 length
+//! answer    kind u8: 0 (Seated), then the cluster id [16] and the node's id u64
+//!                  | 1 (NoCluster)
+//!                  | 2 (NoLeader), 3 (NotLeader) or 4 (Refused), then a string with a u32 length
 //! ```
 
 use bytes::Bytes;
@@ -30,7 +33,7 @@ impl SeatRequest {
         out.finish()
     }
 
-    /// `node` is the sender of the envelope.
+    /// The body has no seat. It follows from `node`, the sender's id in the envelope that precedes the body.
     pub(in super::super) fn decode(node: NodeId, body: &[u8]) -> Result<Self, Error> {
         let mut input = RecordReader::new(body);
         let member = decode_member(&mut input)?;
@@ -42,7 +45,7 @@ impl SeatRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SeatAnswer {
-    /// The data directory is a member of this cluster now, with this id.
+    /// The asking node is a member of this cluster now, with this id.
     Seated { cluster: [u8; 16], node: NodeId },
     /// The answering node has no data either.
     NoCluster,

@@ -19,6 +19,7 @@ struct Callers {
 impl Callers {
     fn of(schema: &Value) -> Self {
         Self {
+            // Clients are admitted unless the schema says `"x-clients": false`.
             clients: schema["x-clients"] != false,
             users: types::is_open_to_users(schema),
             visitors: types::is_public(schema),
@@ -57,6 +58,8 @@ pub(super) fn describe_new(schema: &Value) -> Option<Finding> {
     }
 }
 
+/// Returns a finding that admits more callers.
+///
 /// `text` must contain the words "open to ". The CLI of release 0.1.3 warns only if it finds them.
 fn opened(text: &str) -> Finding {
     Finding { impact: Impact::Safe, text: text.to_owned(), opens_access: true }

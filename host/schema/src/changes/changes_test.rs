@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::payload_kind::{is_sent_by_client, kind_name};
 
+/// Returns a schema with these types of commands and of answers to queries. All other payloads are null.
 fn schema(command: Value, answer: Value) -> Schema {
     let document = json!({
         "name": "test", "version": "1.0.0", "command": command, "response": { "type": "null" },
@@ -20,7 +21,8 @@ fn schema(command: Value, answer: Value) -> Schema {
     Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
 }
 
-/// An enum with one variant `put`.
+/// Returns the JSON Schema of an enum with one variant `put`, which has `fields`. `required` names those that must
+/// be there.
 fn put(fields: Value, required: &[&str]) -> Value {
     let content = json!({ "type": "object", "properties": fields, "required": required });
     let put = json!({ "type": "object", "properties": { "put": content }, "required": ["put"] });
@@ -44,6 +46,7 @@ fn between_schemas(old: &Schema, new: &Schema) -> Vec<String> {
     lines(&interface(old).changes_to(&interface(new)))
 }
 
+/// Returns each change as `IMPACT PLACE TEXT`, with single spaces.
 fn lines(changes: &[Change]) -> Vec<String> {
     let words =
         |change: &Change| change.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -56,17 +59,18 @@ fn commands_may_only_accept_more_and_answers_only_promise_more() {
     let number = json!({ "type": "integer", "format": "uint32", "minimum": 0 });
     let large = json!({ "type": "integer", "format": "uint64", "minimum": 0 });
     let nullable = json!({ "type": ["string", "null"] });
-    let a = put(json!({ "a": text }), &["a"]);
+    let only_a = put(json!({ "a": text }), &["a"]);
     let with_optional = put(json!({ "a": text, "b": text }), &["a"]);
     let with_required = put(json!({ "a": text, "b": text }), &["a", "b"]);
     let state = |names: &[&str]| put(json!({ "state": { "enum": names } }), &["state"]);
+    // The expected changes if the type is that of a command, and if it is that of an answer. Empty means none.
     for (old, new, of_command, of_answer) in [
-        (&a, &a, "", ""),
-        (&a, &with_optional, "", ""),
-        (&a, &with_required, "breaks command put new field `b` has no default", ""),
+        (&only_a, &only_a, "", ""),
+        (&only_a, &with_optional, "", ""),
+        (&only_a, &with_required, "breaks command put new field `b` has no default", ""),
         (
             &with_required,
-            &a,
+            &only_a,
             "breaks command put field `b` is gone",
             "breaks answer put field `b` is gone",
         ),
@@ -148,10 +152,14 @@ impl<T: Payload> Converter for Code<T> {
         if kind != self.kind {
             return Ok(b"null".to_vec());
         }
-        let value: T = match (self.codec, postcard::take_from_bytes(payload)) {
-            ("json", _) => serde_json::from_slice(payload).map_err(|error| error.to_string())?,
-            (_, Ok((value, []))) => value,
-            _ => return Err("malformed".to_owned()),
+        let value: T = if self.codec == "json" {
+            serde_json::from_slice(payload).map_err(|error| error.to_string())?
+        } else {
+            // No bytes may be left after the value.
+            let Ok((value, [])) = postcard::take_from_bytes::<T>(payload) else {
+                return Err("malformed".to_owned());
+            };
+            value
         };
         Ok(serde_json::to_vec(&value).unwrap())
     }
@@ -173,6 +181,8 @@ fn between<Old: Payload, New: Payload>(
 
 /// Returns four characters, each `x` if the change breaks clients, and `.` otherwise. They stand for a
 /// command in JSON, a response in JSON, a command in Postcard, and a response in Postcard.
+///
+/// For example, `..xx` breaks only clients that use Postcard, and `.x.x` only if the type is that of a response.
 fn verdicts<Old: Payload, New: Payload>() -> String {
     let mut verdicts = String::new();
     for codec in ["json", "postcard"] {
@@ -186,6 +196,7 @@ fn verdicts<Old: Payload, New: Payload>() -> String {
     verdicts
 }
 
+/// Derives the traits of a [`Payload`] for each type.
 macro_rules! payloads {
     ($($item:item)*) => { $(#[derive(Serialize, Deserialize, JsonSchema)] $item)* };
 }
@@ -232,10 +243,13 @@ fn postcard_allows_no_new_or_moved_field() {
 
 #[test]
 fn postcard_allows_other_types_with_the_same_bytes() {
+    // Postcard writes all unsigned integers from `u16` on as varints, so their bytes are equal. A wider command is
+    // safe, and so is a narrower response.
     assert_eq!(verdicts::<u32, u64>(), ".x.x");
     assert_eq!(verdicts::<u64, u32>(), "x.x.");
     assert_eq!(verdicts::<u64, u128>(), ".x.x");
     assert_eq!(verdicts::<u128, u64>(), "x.x.");
+    // These pairs have different bytes in Postcard.
     assert_eq!(verdicts::<u8, u16>(), ".xxx");
     assert_eq!(verdicts::<u32, i64>(), ".xxx");
     assert_eq!(verdicts::<f32, f64>(), "..xx");
@@ -313,7 +327,7 @@ fn breaks_that_only_the_code_shows_are_found() {
 
 #[test]
 fn postcard_type_without_an_example_must_stay_in_place() {
-    // Its schema allows any string, so its code refuses all examples.
+    // The schema of an address allows any string, so no generated example is a valid address.
     type Address = std::net::SocketAddr;
     payloads! {
         enum Old { Get(u8), Join(Address) }
@@ -345,6 +359,7 @@ fn schema_with(command: Value, more: Value) -> Schema {
 fn each_command_keeps_its_own_result() {
     let text = json!({ "type": "string" });
     let number = json!({ "type": "number" });
+    // `results` has the type that each command returns.
     let module = |command: Value, results: Value| {
         let response = json!({ "anyOf": [text, number] });
         schema_with(command, json!({ "response": response, "results": { "command": results } }))
@@ -355,6 +370,8 @@ fn each_command_keeps_its_own_result() {
         between_schemas(&old, &swapped),
         ["breaks command a result is number instead of text"]
     );
+
+    // The command `a` is renamed to `c`, and `x-aliases` keeps its old name.
     let aliased = json!({ "oneOf": [{ "const": "c", "x-aliases": ["a"] }, { "const": "b" }] });
     let renamed = module(aliased, json!({ "c": text, "b": number }));
     assert_eq!(between_schemas(&old, &renamed), ["safe command a is an old name of `c`"]);
@@ -365,6 +382,7 @@ fn each_command_keeps_its_own_result() {
         ["breaks command a is no longer an old name of `c`"]
     );
 
+    // Here all commands share one enum of responses, and `x-returns` names the variant that a command returns.
     let tagged = |returns| {
         let command = json!({ "oneOf": [{ "const": "a", "x-returns": returns }] });
         schema_with(command, json!({ "response": { "enum": ["done", "queued"] } }))
@@ -400,14 +418,15 @@ fn errors_keep_their_names_codes_and_fields() {
 
 #[test]
 fn closing_a_function_breaks_users_and_opening_one_is_shown() {
+    // `x-users` opens a function to signed-in users. A command that is not an enum is one function without a name.
     let named = |is_open: bool| json!({ "oneOf": [{ "const": "a", "x-users": is_open }] });
     let unnamed = |is_open: bool| json!({ "type": "string", "x-users": is_open });
-    let two = json!({ "oneOf": [{ "const": "a" }, { "const": "b", "x-users": true }] });
+    let with_open_b = json!({ "oneOf": [{ "const": "a" }, { "const": "b", "x-users": true }] });
     for (old, new, expected) in [
         (named(true), named(true), ""),
         (named(true), named(false), "breaks command a is no longer open to users"),
         (named(false), named(true), "safe command a is now open to users"),
-        (named(false), two, "safe command b is new, and open to users"),
+        (named(false), with_open_b, "safe command b is new, and open to users"),
         (unnamed(true), unnamed(false), "breaks command is no longer open to users"),
     ] {
         assert_eq!(command_changes(&old, &new).concat(), expected);
@@ -421,6 +440,7 @@ fn public_queries_are_known_by_all_their_names_and_each_change_is_shown() {
         document["query"] = query;
         Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
     };
+    // A query is public if `x-visitors` opens it to callers who have not signed in. Here that is `a`, but never `b`.
     let named = |is_public: bool| {
         let a =
             json!({ "const": "a", "x-aliases": ["old"], "x-users": true, "x-visitors": is_public });
@@ -465,6 +485,7 @@ fn opened_access_is_a_value_and_only_old_nodes_need_the_text() {
     // The CLI of release 0.1.3 looks for these words.
     assert!(opening.text.contains("open to "));
 
+    // The field `opens-access` decides. Old nodes do not send it, and only then does the text count.
     for (mut change, expected) in [
         (json!({ "impact": "safe", "text": "other words", "opens-access": true }), true),
         (json!({ "impact": "safe", "text": "open to users", "opens-access": false }), false),

@@ -1,7 +1,11 @@
 //! Compares two types by their JSON form: does the receiver's type allow every value that the
 //! sender's type can produce?
 //!
-//! The comparison walks both types in parallel, and reports the worst mismatch.
+//! The comparison walks both types in parallel, and reports the worst mismatch. It returns `None` if there is none.
+//!
+//! For a command, the sender is the old version, which stands in for its clients, and the receiver is the new module.
+//! For a result, the new module sends, and the old clients receive. Findings always describe the change from the old
+//! version to the new one, so their words depend on the [`Reader`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,15 +14,15 @@ use std::ptr;
 use super::{Finding, Impact};
 use crate::{Field, Schema, Type, Variant};
 
-/// Deepest nesting of types that is compared.
+/// Maximum depth of nested types that is compared.
 const DEPTH_MAX: usize = 256;
 
-/// The kind of program that reads the values. It decides about unknown fields and variants.
+/// The kind of program that reads the values. It decides how unknown fields and variants are judged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reader {
-    /// A module must understand every field and variant. Messages call its type the new one.
+    /// The new module receives. It must understand every field and variant.
     Module,
-    /// A client ignores new fields, and may cope with new variants. Messages call its type the old one.
+    /// An old client receives. It ignores new fields, and may cope with new variants.
     Client,
 }
 
@@ -77,7 +81,7 @@ impl Mismatch {
     }
 }
 
-/// Returns the first of the mismatches with the worst impact.
+/// Returns the first of the mismatches with the worst impact. The worst [`Impact`] sorts first.
 fn worst(mismatches: impl IntoIterator<Item = Option<Mismatch>>) -> Option<Mismatch> {
     mismatches.into_iter().flatten().min_by_key(|mismatch| mismatch.impact)
 }
@@ -108,10 +112,13 @@ impl<'a> Comparison<'a> {
         mismatch
     }
 
-    /// A client in Rust refuses a new field in a type with `#[serde(deny_unknown_fields)]`.
+    /// Finds a field that the receiver does not know, in a type with `#[serde(deny_unknown_fields)]`. A client in Rust
+    /// refuses such a field, instead of ignoring it.
     fn find_denied_field(&self, sent: &'a Type, received: &'a Type) -> Option<Mismatch> {
         let Type::Named(name) = received else { return None };
-        if self.receiver.document["$defs"][name]["additionalProperties"] != false {
+        let definition = &self.receiver.document["$defs"][name];
+        let denies_unknown_fields = definition["additionalProperties"] == false;
+        if !denies_unknown_fields {
             return None;
         }
         let received_fields = self.receiver.fields(received)?;
@@ -122,7 +129,8 @@ impl<'a> Comparison<'a> {
         Some(Mismatch::breaks(text).in_new_field(&unknown.name))
     }
 
-    /// `depth` is that of the types inside these two.
+    /// Compares two types by their kind, and then the types inside them, which are at `depth`. The `declared_` types
+    /// may be references to named types.
     fn compare_structure(
         &self,
         declared_sent: &'a Type,
@@ -134,8 +142,8 @@ impl<'a> Comparison<'a> {
         let compare = |sent: &'a Type, received: &'a Type| self.compare(sent, received, depth);
         match (sent, received) {
             (_, Type::Any) => None,
-            // The sender may choose any variant. The receiver's type keeps its name, because
-            // `find_denied_field` needs that.
+            // The sender may choose any variant, so each one must fit. Pass on the receiver's type as it was declared,
+            // because `find_denied_field` looks it up by its name.
             (Type::OneOf(variants), _) => {
                 worst(variants.iter().map(|variant| compare(&variant.ty, declared_received)))
             }
@@ -190,7 +198,8 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        // In an enum, only the variant with the same name matters.
+        // In an enum, which may be optional, only the variant with the same name matters. `operation` returns a variant
+        // if it has the form `"name"` or `{"name":content}`.
         let is_enum = variants
             .iter()
             .all(|variant| variant.ty == Type::Null || variant.operation().is_some());
@@ -207,10 +216,12 @@ impl<'a> Comparison<'a> {
         // If the union has only one object, the mismatch with that object says more than the
         // names of the two types.
         let is_object = |ty: &Type| matches!(self.receiver.resolve(ty), Type::Object(_));
-        let objects: Vec<usize> =
+        let object_positions: Vec<usize> =
             (0..variants.len()).filter(|&position| is_object(&variants[position].ty)).collect();
-        if matches!(sent, Type::Object(_)) && objects.len() == 1 {
-            return Some(mismatches.swap_remove(objects[0]));
+        if matches!(sent, Type::Object(_))
+            && let [position] = object_positions[..]
+        {
+            return Some(mismatches.swap_remove(position));
         }
         Some(self.different_type(sent, union))
     }
@@ -292,7 +303,7 @@ fn find_field<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
     fields.iter().find(|field| field.name == name)
 }
 
-/// Returns the name, if `ty` looks like a variant in serde's default form.
+/// Returns the name, if `ty` looks like a variant in serde's default form: `"name"` or `{"name":content}`.
 fn variant_name(ty: &Type) -> Option<&str> {
     match ty {
         Type::Constant(name) => Some(name),

@@ -5,6 +5,10 @@
 //! errors, it is the other way round.
 //!
 //! A payload that is an enum is checked variant by variant, so that each change names its function.
+//! Each check combines what the schemas show with a [`Trial`], which runs examples through the code of both versions.
+//!
+//! A binary codec such as Postcard writes a *tag* instead of a variant's name, usually its position. The schemas do not
+//! show the bytes, so a change that no example has covered counts as breaking.
 
 use quorate_core::module::PayloadKind;
 use serde_json::Value;
@@ -16,12 +20,14 @@ use super::{Changes, Finding, access};
 use crate::payload_kind::{is_sent_by_client, kind_name, result_kind};
 use crate::{Operation, Schema, compat};
 
+/// The finding for a change in a binary codec that no example has covered.
 const UNTRIED: &str = "may have a different encoding, and could not be tried";
 
 /// One version of a module as the sender, and the other version as the receiver.
 pub(super) struct Direction<'a> {
     pub(super) sender: &'a Schema,
     pub(super) receiver: &'a Schema,
+    /// Runs the sender's conversions from and to JSON. `None` if only the schemas are compared.
     pub(super) sender_code: Option<&'a dyn Converter>,
     pub(super) receiver_code: Option<&'a dyn Converter>,
     /// True if both versions have the same codec, and that codec is not JSON.
@@ -63,9 +69,11 @@ impl<'a> Direction<'a> {
                     self.compare_variants(kind, &pair, &trial, changes);
                     pairs.push(pair);
                 }
+                // The old version has a command or query that the new module lacks.
                 None if is_sent_by_client(kind) => {
                     changes.add(noun, sent.name, removed_function(&trial));
                 }
+                // The new module sends a variant that old clients lack.
                 None => {
                     let is_at_end = position >= received_variants.len();
                     changes.add(noun, sent.name, self.new_variant(is_at_end, &trial));
@@ -74,19 +82,12 @@ impl<'a> Direction<'a> {
         }
 
         if is_sent_by_client(kind) {
-            for function in &received_variants {
-                let is_new = !pairs.iter().any(|pair| pair.received.name == function.name);
-                if is_new {
-                    let opened = access::describe_new(&function.variant.schema);
-                    let finding = opened.unwrap_or_else(|| Finding::safe("is new"));
-                    changes.add(noun, function.name, finding);
-                }
-            }
+            add_new_functions(noun, &received_variants, &pairs, changes);
         }
         pairs
     }
 
-    /// Compares payloads that are not an enum in both versions.
+    /// Compares payloads as one type, because at least one version has no enum. Such a change has no function's name.
     fn compare_as_a_whole(&self, kind: PayloadKind, changes: &mut Changes) {
         let noun = kind_name(kind);
         let sent_schema = self.sender.payload_schema(kind);
@@ -103,7 +104,7 @@ impl<'a> Direction<'a> {
         changes.add(noun, "", finding);
         changes.add(noun, "", access::compare(sent_schema, received_schema));
 
-        // If the payload has become an enum, all of its functions are new.
+        // If the payload has become an enum, all of its functions are new. Report those open to users or visitors.
         if is_sent_by_client(kind) {
             for function in self.receiver.operations_of(kind) {
                 changes.add(noun, function.name, access::describe_new(&function.variant.schema));
@@ -152,7 +153,8 @@ impl<'a> Direction<'a> {
         }
     }
 
-    /// Judges a variant that the new module can send, and old clients do not know.
+    /// Judges a variant that the new module can send, and old clients do not know. `is_at_end` says that its position
+    /// is beyond those of all old variants.
     fn new_variant(&self, is_at_end: bool, trial: &Trial) -> Finding {
         if let Some(misreading) = &trial.misreading {
             return Finding::breaks(misreading);
@@ -164,13 +166,12 @@ impl<'a> Direction<'a> {
         Finding::may_break("is new")
     }
 
-    /// Returns true if a variant has a binary tag that no example has shown. The tag usually depends
-    /// on the position of the variant.
+    /// Returns true if a variant has a binary tag that no example has shown.
     fn has_unknown_tag(&self, trial: &Trial) -> bool {
         self.is_binary && trial.tried == 0
     }
 
-    /// With a binary codec, a type must stay exactly as it is unless the examples have covered it.
+    /// Returns true if the codec is binary, the type has changed in any detail, and the examples do not cover it.
     fn has_untried_change(&self, trial: &Trial, sent: &Value, received: &Value) -> bool {
         self.is_binary
             && !trial.is_complete
@@ -179,6 +180,9 @@ impl<'a> Direction<'a> {
 
     /// Compares the results that the new module sends to the old clients. `kind` is that of the
     /// `calls`, which travel the other way: the commands or queries that both versions know.
+    ///
+    /// A schema either declares a type of result for each call, or all calls share one type. A shared type is compared
+    /// once, and then each call must still return the same variant of it.
     pub(super) fn compare_results(
         &self,
         kind: PayloadKind,
@@ -207,7 +211,8 @@ impl<'a> Direction<'a> {
         }
     }
 
-    /// A generated client fails if a result is not the variant that it expects (`x-returns`).
+    /// Checks that a call still returns the variant that its schema has promised (`x-returns`). A generated client
+    /// fails on any other one.
     fn compare_result_variants(
         &self,
         kind: PayloadKind,
@@ -255,6 +260,23 @@ impl<'a> Direction<'a> {
     }
 }
 
+/// Reports the commands or queries of the new module that are in none of the `pairs`, and who may call them.
+fn add_new_functions(
+    noun: &str,
+    functions: &[Operation<'_>],
+    pairs: &[VariantPair<'_>],
+    changes: &mut Changes,
+) {
+    for function in functions {
+        let is_new = !pairs.iter().any(|pair| pair.received.name == function.name);
+        if is_new {
+            let opened = access::describe_new(&function.variant.schema);
+            let finding = opened.unwrap_or_else(|| Finding::safe("is new"));
+            changes.add(noun, function.name, finding);
+        }
+    }
+}
+
 /// Returns the position of the receiver's variant that reads the sender's variant `name`.
 fn find_counterpart(
     kind: PayloadKind,
@@ -280,7 +302,7 @@ fn find_counterpart(
 /// Describes a command or query for which the new module has no counterpart.
 fn removed_function(trial: &Trial) -> Finding {
     match &trial.refusal {
-        // The module knows the name as an alias, and refuses the call for a different reason.
+        // The refusal is not about the name. So the module knows it as an alias of serde, and refuses the content.
         Some(reason) if !compat::is_unknown_variant(reason) => refused(reason),
         _ => Finding::breaks("is gone"),
     }
@@ -294,15 +316,15 @@ fn refused(reason: &str) -> Finding {
 fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
     let from_trial = match (&trial.refusal, &trial.loss) {
         (Some(reason), _) => Some(refused(reason)),
-        // Only the module must keep everything that it gets. Clients may ignore new fields.
+        // A loss means that two different examples became equal. Clients may drop new fields, but the module must not.
         (None, Some(loss)) if is_sent_by_client(kind) => Some(Finding::breaks(loss)),
         _ => None,
     };
-    // Aliases of fields and of inner variants look like a break in the schemas. So a complete trial
-    // in which the module has understood every example overrules the schemas.
+    // A renamed field or inner variant looks like a break in the schemas, even if an alias of serde keeps the old name
+    // working. So the trial overrules the schemas if it covers the whole type, and the new module has understood all.
     let is_understood = trial.is_complete && !trial.exceeds_schema && from_trial.is_none();
-    let in_json =
-        if is_sent_by_client(kind) && is_understood { None } else { from_schemas.or(from_trial) };
+    let overrules_schemas = is_sent_by_client(kind) && is_understood;
+    let in_json = if overrules_schemas { None } else { from_schemas.or(from_trial) };
     let in_codec = trial.misreading.as_deref().map(Finding::breaks);
     Finding::worse(in_json, in_codec)
 }

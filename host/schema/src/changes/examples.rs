@@ -8,11 +8,17 @@ use serde_json::{Map, Value, json};
 
 use crate::{Type, entries, items, references, types};
 
-/// Most schemas that are visited for one set of examples.
+/// Maximum number of schemas that are visited for one set of examples.
 const VISITS_MAX: u32 = 2000;
 const EXAMPLES_MAX: usize = 500;
-/// Most items of a list, and characters of a string, that a schema can demand.
+/// Maximum length of an example list or string, even if its schema demands more.
 const LENGTH_MAX: usize = 256;
+/// A recursive type appears at most this often on one path. It contains itself once, so that all its variants appear.
+const RECURSION_MAX: usize = 2;
+/// Seeds go from 1 to this number, which fits into any integer type.
+const SEED_MAX: u32 = 100;
+/// Each item that a list must have counts as this many visits, because nested lists multiply the size of an example.
+const VISITS_PER_REQUIRED_ITEM: u32 = 4;
 
 pub(crate) struct Examples {
     pub(crate) values: Vec<Value>,
@@ -55,6 +61,7 @@ struct Generator<'a> {
 }
 
 impl Generator<'_> {
+    /// Returns no examples if the schema allows no value, or if a limit is reached.
     fn examples(&mut self, schema: &Value) -> Vec<Value> {
         self.visits += 1;
         if self.visits > VISITS_MAX {
@@ -68,7 +75,8 @@ impl Generator<'_> {
             return values.clone();
         }
 
-        // Several keywords can describe the same value. Each of them adds the examples of one part.
+        // Several keywords can describe one value together. For example, a struct with a flattened enum has both
+        // `properties` and `oneOf`. Each keyword gives the examples of one *part*, and a value joins one of each part.
         let mut parts: Vec<Vec<Value>> = Vec::new();
         if let Some(reference) = schema["$ref"].as_str() {
             parts.push(self.of_named_type(reference));
@@ -89,9 +97,8 @@ impl Generator<'_> {
 
     fn of_named_type(&mut self, reference: &str) -> Vec<Value> {
         let name = references::type_name(reference);
-        // A recursive type may contain itself once, so that all of its variants appear.
         let nesting = self.enclosing_types.iter().filter(|enclosing| **enclosing == name).count();
-        if nesting == 2 {
+        if nesting == RECURSION_MAX {
             return Vec::new();
         }
         let definition = &self.definitions[&name];
@@ -111,20 +118,25 @@ impl Generator<'_> {
                 names.flat_map(|name| self.of_basic_type(name, schema)).collect()
             }
             _ if allows_nothing => Vec::new(),
+            // Without a type, any value is allowed.
             _ => vec![json!(1), json!("a"), json!(true), json!([]), json!({}), Value::Null],
         }
     }
 
     fn of_basic_type(&mut self, name: &str, schema: &Value) -> Vec<Value> {
-        // The seed differs from field to field, and fits into any integer type.
-        let seed = self.visits % 100 + 1;
+        // Values are derived from the seed, which differs from field to field.
+        let seed = self.visits % SEED_MAX + 1;
         match name {
             "boolean" => vec![json!(false), json!(true)],
             "integer" => self.integers(schema, seed),
             "number" => vec![json!(f64::from(seed) + 0.5), json!(-0.25)],
             "string" => match schema["examples"].as_array() {
                 Some(examples) => examples.clone(),
-                None => vec![string(schema, seed).into(), string(schema, seed + 101).into()],
+                None => {
+                    // No field has this seed, so the second string differs from all first ones.
+                    let second_seed = seed + SEED_MAX + 1;
+                    vec![string(schema, seed).into(), string(schema, second_seed).into()]
+                }
             },
             "array" => self.arrays(schema),
             "object" => self.objects(schema),
@@ -138,7 +150,7 @@ impl Generator<'_> {
         else {
             return Vec::new();
         };
-        // `usize` and `isize` have 32 bits in a module.
+        // The formats `uint` and `int` stand for `usize` and `isize`, which have 32 bits in a module.
         if schema["format"] == "uint" {
             max = max.min(u32::MAX.into());
         } else if schema["format"] == "int" {
@@ -164,8 +176,7 @@ impl Generator<'_> {
         let shortest = length(schema, "minItems").unwrap_or(0);
         let longest = length(schema, "maxItems").unwrap_or(LENGTH_MAX);
         let item_examples = self.examples(&schema["items"]);
-        // Nested lists with a fixed length multiply the size of an example, so they count as more work.
-        self.visits += shortest as u32 * 4;
+        self.visits += shortest as u32 * VISITS_PER_REQUIRED_ITEM;
 
         // Each example of the item gets a list of its own.
         let mut lists = Vec::new();
@@ -255,7 +266,7 @@ fn object_of(fields: Vec<FieldChoice>) -> Value {
     Value::Object(object)
 }
 
-/// Joins the parts of one value, as `#[serde(flatten)]` does.
+/// Joins the parts of one value into one object, as `#[serde(flatten)]` does. If no part is an object, takes the first.
 fn join_parts(mut parts: Vec<Value>) -> Value {
     if parts.len() == 1 || !parts.iter().any(Value::is_object) {
         return parts.swap_remove(0);
@@ -295,8 +306,9 @@ fn string(schema: &Value, seed: u32) -> String {
             let shortest = length(schema, "minLength").unwrap_or(0);
             let longest = length(schema, "maxLength").unwrap_or(LENGTH_MAX);
             let word = format!("a{seed}");
+            // Pad on the left with `a`, up to the shortest length.
             let padded = format!("{word:a>shortest$}");
-            // Keep the end, which has the seed.
+            // If that is too long, keep the end, which has the seed.
             padded[padded.len().saturating_sub(longest)..].to_owned()
         }
     }

@@ -14,8 +14,12 @@ const OWN_SERVICE: &str = "self/";
 
 /// Compares the messages that a module accepts, and those that it sends to other services.
 pub(super) fn compare_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
-    // The module must take all messages that it took before, because they may wait in an outbox for
-    // any time.
+    compare_accepted_messages(old, new, changes);
+    compare_sent_messages(old, new, changes);
+}
+
+/// The new module must take all messages that the old one took, because they may wait in an outbox for any time.
+fn compare_accepted_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
     let to_new_module = Comparison::new(old, new, Reader::Module);
     for (name, old_message) in &old.messages {
         let Some(new_message) = new.messages.get(name) else {
@@ -30,9 +34,11 @@ pub(super) fn compare_messages(old: &Schema, new: &Schema, changes: &mut Changes
             }
         }
     }
+}
 
-    // The schema of the receiving service is unknown here, so the old outbox stands in for it. The
-    // receiver may already be prepared, so a difference is only a warning.
+/// The schema of a receiving service is unknown here, so this assumes that it takes what the old module has sent. It
+/// may already take the new type too, so a difference is only a warning.
+fn compare_sent_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
     let to_receiver = Comparison::new(new, old, Reader::Module);
     for (name, new_message) in &new.outboxes {
         if name.starts_with(OWN_SERVICE) {
@@ -66,6 +72,7 @@ impl Schema {
         let mut changes = Changes::default();
         for kind in CALL_KINDS {
             let noun = kind_name(kind);
+            // A payload that is not an enum declares its key as a whole. In an enum, each function has its own.
             let old_key = types::key_path(self.payload_schema(kind));
             let new_key = types::key_path(new.payload_schema(kind));
             changes.add(noun, "", compare_keys(old_key.as_deref(), new_key.as_deref()));
@@ -99,8 +106,8 @@ impl Schema {
     /// some of them run the new module and others still run the old one.
     pub fn changes_for_partitions(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes { list: self.key_changes(new) };
-        // A message with a new name is harmless, because it waits until its receiver knows it. But
-        // the old module would drop a new field of a known message.
+        // The new module sends to partitions that still run the old one. A message with a new name is harmless, because
+        // it waits until its receiver knows it. But the old module would take a known message, and drop a new field.
         let to_old_module = Comparison::new(new, self, Reader::Module);
         for (name, accepted) in &self.messages {
             let Some(sent) = new.own_outbox(name) else { continue };
@@ -122,7 +129,7 @@ fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding>
     compare_keys(old.key.as_deref(), new.key.as_deref())
 }
 
-/// Compares two field paths to a partition key.
+/// Compares two field paths to a partition key. `None` is no key, and with an empty path the whole value is the key.
 fn compare_keys(old: Option<&[String]>, new: Option<&[String]>) -> Option<Finding> {
     let show = |path: &[String]| match path {
         [] => "its whole value".to_owned(),
@@ -146,6 +153,8 @@ mod tests {
     use super::*;
     use crate::Interface;
 
+    /// The schema of a service `bank`. `x-key` is the field path of a partition key, and `x-from` lists the services
+    /// from which a message is accepted.
     fn bank() -> Value {
         let text = json!({ "type": "string" });
         let fields = json!({
@@ -168,14 +177,15 @@ mod tests {
         })
     }
 
-    /// The changes as words with single spaces between them.
+    /// The changes as text: those that always matter, and those that matter only with several partitions.
     #[derive(Debug)]
     struct Report {
         for_any_service: String,
         for_partitions: String,
     }
 
-    /// Sets a property of the object at a JSON pointer in the schema of the bank, and reports the changes.
+    /// Reports the changes from [`bank`] to a copy in which one `property` is set to `value`. `object` is the JSON
+    /// pointer to the object that gets the property.
     fn changes(object: &str, property: &str, value: Value) -> Report {
         let mut changed = bank();
         changed.pointer_mut(object).expect("the schema has the object")[property] = value;
@@ -192,6 +202,7 @@ mod tests {
         Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
     }
 
+    /// Returns all changes in one line, with single spaces.
     fn words(changes: &[Change]) -> String {
         let lines: Vec<String> = changes.iter().map(Change::to_string).collect();
         let words: Vec<&str> = lines.iter().flat_map(|line| line.split_whitespace()).collect();

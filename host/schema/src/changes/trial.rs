@@ -2,7 +2,8 @@
 //!
 //! A schema lacks two things: the aliases of serde, and the order of variants and fields, on which
 //! Postcard depends. The functions with which a module converts its payloads from and to JSON know
-//! both. So the sender's code writes each example, and the receiver's code reads it.
+//! both. So the sender's code writes each example, and the receiver's code reads it. For commands and
+//! queries, the old version is the *sender*. For results, the new one is.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ use super::examples::Examples;
 use crate::payload_kind::is_sent_by_client;
 use crate::{Field, Schema, Type, function_name};
 
-/// Most characters of an example that a message shows.
+/// Maximum number of characters of an example that a message shows.
 const SHOWN_CHARS_MAX: usize = 120;
-/// Deepest nesting of unions that is followed. The limit stops a type that is its own variant.
+/// Maximum depth of nested unions that is followed. The limit stops a type that is its own variant.
 const NESTED_UNIONS_MAX: usize = 4;
 
 /// The conversions of a module between payloads and JSON. An error is the module's reason.
@@ -50,7 +51,7 @@ pub(super) struct Trial {
     pub(super) misreading: Option<String>,
     /// Describes two examples that the receiver cannot tell apart.
     pub(super) loss: Option<String>,
-    /// True if the receiver's schema does not allow an example, even with the receiver's names.
+    /// True if the receiver's code reads an example, but the value that it gets does not fit the receiver's schema.
     pub(super) exceeds_schema: bool,
 }
 
@@ -71,7 +72,8 @@ impl Trial {
         };
         let examples = Examples::of(sent, &direction.sender.document["$defs"]);
         let mut trial = Self { is_complete: examples.is_complete, ..Self::default() };
-        // For each JSON that the receiver has understood, the first JSON of the sender that led to it.
+        // Maps each value that the receiver has read to the first example that led to it. If a different example leads
+        // to the same value, the receiver loses information, for example by dropping a field.
         let mut origins = BTreeMap::new();
         for example in &examples.values {
             let example = example.to_string().into_bytes();
@@ -83,6 +85,7 @@ impl Trial {
 
             let understood = read_example(receiver, kind, &example, &written);
             if direction.is_binary {
+                // The receiver must get the same value from the sender's bytes as from the sender's JSON.
                 let from_bytes = receiver.decode(kind, &written.payload).ok();
                 let from_json = understood.as_deref().ok();
                 if from_bytes.as_deref() != from_json {
@@ -97,14 +100,20 @@ impl Trial {
                         trial.note_loss(origin, &written.json);
                     }
                 }
-                Err(reason) if trial.refusal.is_none() => trial.refusal = Some(reason),
-                Err(_) => {}
+                Err(reason) => trial.note_refusal(reason),
             }
         }
         trial
     }
 
-    /// `json` is an example as the receiver has understood it.
+    fn note_refusal(&mut self, reason: String) {
+        if self.refusal.is_none() {
+            self.refusal = Some(reason);
+        }
+    }
+
+    /// Takes an example as the receiver has understood it. Notes the name of its variant, and whether the receiver's
+    /// schema allows it.
     fn note_understood(&mut self, receiver: &Schema, kind: PayloadKind, json: &[u8]) {
         if self.received_name.is_none() {
             self.received_name = str::from_utf8(json).ok().and_then(function_name);
@@ -151,7 +160,8 @@ fn read_example(
         let payload = receiver.encode(kind, json)?;
         receiver.decode(kind, &payload)
     };
-    // A client that sends JSON may leave out the fields that the sender's code fills in.
+    // `written.json` has all fields with a default, but a client may leave them out. So the receiver must accept the
+    // bare example too.
     if is_sent_by_client(kind) {
         read(example)?;
     }
@@ -172,13 +182,13 @@ fn allows(schema: &Schema, ty: &Type, value: &Value) -> bool {
     allows_within_unions(schema, ty, value, 0)
 }
 
-/// `unions` counts the enclosing unions since the last object or list.
-fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, unions: usize) -> bool {
+/// `union_depth` counts the enclosing unions since the last object or list.
+fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, union_depth: usize) -> bool {
     match (schema.resolve(ty), value) {
         (Type::OneOf(variants), _) => {
             let mut types = variants.iter().map(|variant| &variant.ty);
-            unions < NESTED_UNIONS_MAX
-                && types.any(|ty| allows_within_unions(schema, ty, value, unions + 1))
+            union_depth < NESTED_UNIONS_MAX
+                && types.any(|ty| allows_within_unions(schema, ty, value, union_depth + 1))
         }
         (Type::Integer { min, max }, Value::Number(number)) => {
             number.as_i128().is_some_and(|number| (*min..=*max).contains(&number))

@@ -1,16 +1,20 @@
-//! Refuses the schemas that no client can express.
+//! Refuses the schemas that no generated client can express.
 //!
 //! The generators rely on these checks. With a missing type they would panic, and with a type that
 //! contains itself directly they would never end.
+//!
+//! A type with `#[serde(flatten)]` is a `Type::All` of *flattened parts*. The generators write out each combination of
+//! the parts as a plain object, which is called a *form* (`merge.rs`). For example, two flattened enums with ten
+//! variants each give a hundred forms. So the size of a type needs a limit too.
 
 use std::collections::BTreeSet;
 
 use super::children;
 use crate::{Schema, Type};
 
-/// Deepest nesting of types, once flattened parts are written out.
+/// Maximum depth of nested types, once flattened parts are written out.
 const DEPTH_MAX: usize = 64;
-/// Most types within one payload or named type, once flattened parts are written out.
+/// Maximum number of types within one payload or named type, once flattened parts are written out.
 const TYPES_MAX: usize = 50_000;
 
 /// Each check relies on those before it. An error names the type, and the remedy.
@@ -78,7 +82,8 @@ fn check_sizes(schema: &Schema) -> Result<(), String> {
     Ok(())
 }
 
-/// Walks through a type as a generator would, and adds each visited type to `count`.
+/// Walks through a type as a generator would, and adds each visited type to `count`. Returns false as soon as the type
+/// is too deep or too large.
 fn is_within_limits(schema: &Schema, ty: &Type, depth: usize, count: &mut usize) -> bool {
     *count += 1;
     if depth > DEPTH_MAX || *count > TYPES_MAX {
@@ -89,6 +94,7 @@ fn is_within_limits(schema: &Schema, ty: &Type, depth: usize, count: &mut usize)
         return children(ty).into_iter().all(is_small);
     }
     let Some(forms) = schema.try_merge(ty) else { return false };
+    // `other_keys` is the type of the values in a flattened map, if the form has one.
     forms.iter().all(|form| is_small(&form.ty) && form.other_keys.iter().all(&mut is_small))
 }
 

@@ -1,4 +1,4 @@
-//! Writes out a type with flattened parts as a union of plain objects, which both languages can
+//! Writes out a type with flattened parts as a union of plain objects, which TypeScript and Python can
 //! express.
 //!
 //! For example, a struct with the field `id` and a flattened enum with the variants `a` and `b` has
@@ -6,7 +6,7 @@
 
 use crate::{Field, Schema, Type};
 
-/// Most forms of one type. Each flattened enum multiplies their number.
+/// Maximum number of forms of one type. Each flattened enum multiplies their number.
 const FORMS_MAX: usize = 1024;
 
 /// One form of a type with flattened parts.
@@ -30,7 +30,8 @@ impl Schema {
         self.try_merge(ty).unwrap_or_default()
     }
 
-    /// Returns `None` if there are too many forms. No type may be its own variant.
+    /// Like [`Self::merge`], but returns `None` if there are too many forms, or a name is undefined. The caller must
+    /// have checked that no type is its own variant, or the recursion would not end.
     pub(super) fn try_merge(&self, ty: &Type) -> Option<Vec<Form>> {
         match ty {
             Type::Named(name) => self.try_merge(&self.types.get(name)?.ty),
@@ -42,6 +43,7 @@ impl Schema {
                 Some(forms)
             }
             Type::All(parts) => {
+                // `Any` is the neutral start: joining it with a form gives that form.
                 let mut forms = vec![Form::plain(Type::Any)];
                 for part in parts {
                     let part_forms = self.try_merge(part)?;
@@ -76,8 +78,9 @@ fn join(first: &Form, second: &Form) -> Option<Form> {
     }
     match (Flattened::of(first), Flattened::of(second)) {
         (Some(first), Some(second)) => Some(first.join(second)),
-        // Neither is an object. The second part only restricts the first, as a range does.
+        // Neither is an object, so both describe the same value, such as "a number" and "from 1 to 9". Keep the first.
         (None, None) => Some(first.clone()),
+        // No value is both an object and something else.
         _ => None,
     }
 }

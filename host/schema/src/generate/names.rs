@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 
 use unicode_ident::{is_xid_continue, is_xid_start};
 
-/// Returns true if both languages allow the characters of `name` in an identifier.
+/// Returns true if TypeScript and Python allow the characters of `name` in an identifier.
 pub(super) fn is_identifier(name: &str) -> bool {
     name.starts_with(|char| is_xid_start(char) || char == '_') && name.chars().all(is_xid_continue)
 }
 
-/// Returns `name` as an identifier, with `_` at its end if it is reserved.
+/// Returns `name` as an identifier, with `_` at its end if it is reserved. Invalid characters become
+/// `_`, and a leading digit gets a `_` before it.
 pub(super) fn identifier(name: &str, reserved: &[&str]) -> String {
     let name = name.replace(|char| !is_xid_continue(char), "_");
     // Inside a class, Python mangles names with two leading underscores.
@@ -50,6 +51,7 @@ impl Scope {
     /// declares or uses. Words between the `ignored` delimiters, and members after a dot, do not count.
     pub(super) fn of_code(mut code: &str, ignored: &[Delimiters]) -> Self {
         let mut scope = Self::default();
+        // True if `code` follows a single dot.
         let mut is_member = false;
         while let Some(first) = code.chars().next() {
             let word_length = code.find(|char| !is_xid_continue(char)).unwrap_or(0);

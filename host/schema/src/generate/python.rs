@@ -1,11 +1,13 @@
 //! Assembles a client in Python: the runtime, the module's types, and its classes.
 //!
+//! The *runtime* is the code in `python/`, which is the same for all modules.
+//!
 //! For a module `kv`, the file has the blocking class `Kv` and the class `AsyncKv` for asyncio. Each
 //! command is a method of these classes. Queries, live queries and workers are *groups*: classes of
 //! their own, which a program reaches through a property, as in `kv.query.get(…)`.
 //!
-//! The order in which names are taken decides which of two equal names gets a `_`. So the order of
-//! the steps in this file must not change.
+//! If two things want the same name, the later one gets a `_` at its end. Programs rely on these names, so the order
+//! of the steps in this file must not change.
 
 use std::fmt::Write as _;
 
@@ -34,14 +36,15 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     }
 
     let runtime = runtime::python(&imports_for(&code));
-    // A command with this name takes precedence over the runtime's method.
+    // The runtime has a method `close_session`. If a command has taken that name, the method becomes `close_session_`.
     let runtime = fill(&runtime, "close_session", &command_names.add("close_session"));
     let runtime = fill_in_types(&runtime, schema, precision);
     let heading = docstring(&heading(schema, Language::Python, precision), "");
     format!("{heading}\n{runtime}\n{code}")
 }
 
-/// Gives the runtime the partition keys of the module, and its shapes if the runtime needs them.
+/// Gives the runtime the partition keys of the module. If the runtime must convert values, it also
+/// gets the *shapes*: a table of the module's types that it reads while the program runs.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let key_paths = table_body(&schema.key_path_entries(), "    ");
     let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str]] = {", &key_paths);
@@ -60,16 +63,19 @@ fn needs_shapes(schema: &Schema, precision: Precision) -> bool {
     has_dates || (has_tuples && precision.is_exact())
 }
 
-/// The content of a client's class, which is the same in both styles.
+/// The content of a client's class, which is the same in both styles: blocking and asyncio.
 struct ClientClass {
     /// The name of the blocking class.
     name: String,
+    /// The Python type of the module's commands.
     command_type: String,
+    /// The Python type of the requests that the module sends to clients.
     request_type: String,
+    /// A method for each command. If the queries have no names, also one for all queries and one for live queries.
     methods: Vec<Method>,
     /// The source of the methods that choose partitions. Empty without partition keys.
     partition_methods: String,
-    /// `None` if the queries have no names.
+    /// `None` if the queries have no names, because their type is not an enum.
     queries: Option<NamedQueries>,
     /// `None` if the module has no typed jobs.
     workers: Option<Workers>,
@@ -78,18 +84,20 @@ struct ClientClass {
 struct NamedQueries {
     /// The name of the group's blocking class.
     class: String,
-    /// The property that has the live forms.
+    /// The client's property for the live queries, usually `live`.
     live_property: String,
     methods: Vec<Method>,
 }
 
 struct Workers {
+    /// The client's property for the workers, usually `work`.
     property: String,
     methods: Vec<WorkerMethod>,
 }
 
 impl ClientClass {
-    /// Chooses the names of all members, and defines the types that they use.
+    /// Chooses the names of all members, and defines the types that they use. Adds the names of the commands to
+    /// `command_names`.
     fn plan(types: &mut PythonTypes<'_>, command_names: &mut Scope) -> Self {
         let schema = types.schema;
         let name = types.add_name(&schema.name.to_upper_camel_case());
@@ -97,12 +105,13 @@ impl ClientClass {
         let request_type = types.inline(&schema.request, "Request");
 
         let mut methods = named_functions(types, PayloadKind::Command, command_names);
+        // If the commands are not an enum, one method takes all of them.
         if methods.is_empty() {
             methods.push(unnamed_command(types, &command_type));
         }
 
-        // The other members give way to the commands. They also avoid the names of types, which
-        // they would hide.
+        // The commands have chosen their names first. The other members must avoid these, and also the names of types,
+        // which they would hide inside the class.
         let mut member_names = command_names.clone();
         for type_name in types.named_types() {
             member_names.reserve(type_name);
@@ -170,6 +179,7 @@ impl ClientClass {
         source
     }
 
+    /// Returns the groups of `client_class`, and reserves the names of their classes.
     fn groups(&self, types: &mut PythonTypes<'_>, client_class: &str, style: Style) -> Vec<Group> {
         let mut groups = Vec::new();
         if let Some(queries) = &self.queries {
@@ -201,7 +211,8 @@ impl ClientClass {
     }
 }
 
-/// Returns the name of a class in one style. The name of the blocking class is already taken.
+/// Returns the name of a class in one style. `plan` has reserved the name of the blocking class, and this reserves the
+/// one for asyncio.
 fn class_name(types: &mut PythonTypes<'_>, blocking_name: &str, style: Style) -> String {
     match style {
         Style::Blocking => blocking_name.to_owned(),
@@ -213,10 +224,10 @@ fn class_name(types: &mut PythonTypes<'_>, blocking_name: &str, style: Style) ->
 struct Group {
     /// The client's property that returns the group.
     property: String,
-    /// Names the methods in docstrings.
+    /// The word for the methods in docstrings, such as "live queries".
     noun: &'static str,
     class: String,
-    /// The group borrows this method from its client.
+    /// The client's method that all methods of the group call.
     target: RuntimeMethod,
     methods: Vec<Method>,
 }
@@ -234,6 +245,8 @@ impl Group {
         )
     }
 
+    /// Returns the group's class. It stores the client's method `target` under the same name, so that its own methods
+    /// can be written like those of the client.
     fn class_source(&self, client_class: &str, style: Style) -> String {
         let Self { noun, class, .. } = self;
         let target = self.target.name();

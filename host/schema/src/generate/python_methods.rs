@@ -1,7 +1,15 @@
 //! Writes the methods of a client in Python, for commands, queries and workers.
 //!
 //! Every method only passes its arguments on to a method of the classes in `python/client.py`. The
-//! fields of a command or query become keyword parameters, as in `kv.set(key="a", value="b")`.
+//! fields of a command or query become keyword parameters, as in `kv.set(key="a", value="b")`:
+//!
+//! ```text
+//! def set(self, *, key: str, value: str, idempotency_key: str | None = None) -> None:
+//!     self._call("/set", {"key": key, "value": value}, "done", idempotency_key)
+//! ```
+//!
+//! The arguments are the path, the *content*, and the name of the variant of the response that has the result.
+//! The *runtime* is the code in `python/`, which is the same for all modules.
 
 use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
@@ -25,12 +33,16 @@ pub(super) enum Style {
     Asyncio,
 }
 
-/// The method of the runtime that a generated method calls.
+/// The method in `python/client.py` that a generated method calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RuntimeMethod {
+    /// Runs a command.
     Call,
+    /// Answers a query.
     Ask,
+    /// Begins a live query.
     Live,
+    /// Runs a worker for jobs.
     Work,
 }
 
@@ -72,27 +84,9 @@ impl Method {
     }
 
     pub(super) fn source(&self, style: Style) -> String {
-        let is_async = style == Style::Asyncio;
-        let mut keyword = "def";
-        let mut result = self.result.clone();
-        let mut call = format!("self.{}({})", self.target.name(), self.arguments);
-        let body = if self.target == RuntimeMethod::Live {
-            // A live query is not a coroutine in either style. It returns an iterator at once.
-            let iterator = if is_async { "_AsyncLive" } else { "_Live" };
-            result = format!("{iterator}[{result}]");
-            format!("return {call}")
-        } else {
-            if is_async {
-                keyword = "async def";
-                call = format!("await {call}");
-            }
-            match result.as_str() {
-                "None" => call,
-                // The runtime returns `Any`, so only other types need a cast.
-                "Any" => format!("return {call}"),
-                other => format!("return cast({}, {call})", quoted(other)),
-            }
-        };
+        let keyword = if self.is_coroutine(style) { "async def" } else { "def" };
+        let result = self.return_annotation(style);
+        let body = self.body(style);
         let parameters = if self.parameters.is_empty() {
             "self".to_owned()
         } else {
@@ -104,6 +98,37 @@ impl Method {
         };
         let name = &self.name;
         format!("\n    {keyword} {name}({parameters}) -> {result}:\n{description}        {body}\n")
+    }
+
+    /// A live query is not a coroutine in either style. It returns an iterator at once.
+    fn is_coroutine(&self, style: Style) -> bool {
+        style == Style::Asyncio && self.target != RuntimeMethod::Live
+    }
+
+    fn return_annotation(&self, style: Style) -> String {
+        let result = &self.result;
+        if self.target != RuntimeMethod::Live {
+            return result.clone();
+        }
+        let iterator = if style == Style::Asyncio { "_AsyncLive" } else { "_Live" };
+        format!("{iterator}[{result}]")
+    }
+
+    /// Returns the only statement of the method.
+    fn body(&self, style: Style) -> String {
+        let mut call = format!("self.{}({})", self.target.name(), self.arguments);
+        if self.target == RuntimeMethod::Live {
+            return format!("return {call}");
+        }
+        if self.is_coroutine(style) {
+            call = format!("await {call}");
+        }
+        match self.result.as_str() {
+            "None" => call,
+            // The runtime returns `Any`, so only other types need a cast.
+            "Any" => format!("return {call}"),
+            other => format!("return cast({}, {call})", quoted(other)),
+        }
     }
 }
 
@@ -119,6 +144,7 @@ pub(super) fn named_functions(
         let returned = schema.returned(kind, &operation);
         let result_hint = format!("{}Result", operation.name.to_upper_camel_case());
         let result = types.inline(returned.ty, &result_hint);
+        // The runtime unwraps the result from this variant of the response or answer.
         let variant = match returned.variant {
             Some(name) => quoted(name),
             None => "None".to_owned(),
@@ -192,6 +218,7 @@ struct Input {
 impl Input {
     fn of(types: &mut PythonTypes<'_>, operation: &Operation<'_>) -> Self {
         let Some(argument) = operation.argument else {
+            // For the runtime, `ABSENT` means "no value", which differs from `None`.
             return Self { parameters: Vec::new(), content: "ABSENT".to_owned() };
         };
         if let Some(object) = ArgumentObject::of(types, argument) {
@@ -201,7 +228,8 @@ impl Input {
         Self { parameters: vec![format!("value: {ty}")], content: "value".to_owned() }
     }
 
-    /// Gives each field a keyword parameter. The parameter `extra` takes all other keys.
+    /// Gives each field a keyword parameter. The parameter `extra` takes all other keys. With a required field `a`
+    /// and an optional field `b`, the content is `{**(extra or {}), "a": a, **_given({"b": b})}`.
     fn with_keywords(types: &mut PythonTypes<'_>, function: &str, object: &ArgumentObject) -> Self {
         let mut names = Scope::default();
         let mut parameters = Vec::new();
@@ -228,6 +256,7 @@ impl Input {
             }
         }
         if !optional_entries.is_empty() {
+            // The runtime's `_given` drops the entries that are `ABSENT`, and those that are `None` but not nullable.
             let mut arguments = format!("{{{}}}", optional_entries.join(", "));
             if !nullable_names.is_empty() {
                 arguments += &format!(", [{}]", nullable_names.join(", "));
@@ -263,6 +292,8 @@ struct ArgumentObject {
 impl ArgumentObject {
     fn of(types: &PythonTypes<'_>, argument: &Type) -> Option<Self> {
         let own_fields = types.schema.fields(argument)?;
+        // `merge` adds the parts from `#[serde(flatten)]`. A flattened enum gives one form for each of its variants,
+        // and a single list of parameters cannot express those.
         let forms = types.schema.merge(argument);
         let with_flattened_parts = match &forms[..] {
             [Form { ty: Type::Object(fields), other_keys }] => {
@@ -273,7 +304,8 @@ impl ArgumentObject {
         if types.precision.is_exact() {
             return with_flattened_parts;
         }
-        // A loose client knows only the object's own fields, and takes flattened parts unchecked.
+        // A loose client (one generated without `--exact` or `--dates`) knows only the object's own
+        // fields. It takes the parts from `#[serde(flatten)]` unchecked, as other keys.
         let is_plain = with_flattened_parts
             .is_some_and(|whole| whole.fields == own_fields && whole.other_keys.is_none());
         let other_keys = if is_plain { None } else { Some(Type::Any) };

@@ -1,7 +1,8 @@
 //! The names that generated code in Python must avoid.
 //!
-//! Python has no exports, so a type that clashes with any name of the runtime gets a `_`, and programs
-//! see that. Adding a name to one of these lists can therefore break programs.
+//! The module's types share one file with the *runtime*, the code in `python/`. A type that clashes
+//! with a name of the runtime gets a `_` at its end. Python cannot export it under its original name,
+//! so programs see the `_`. Adding a name to one of these lists can therefore break programs.
 
 use heck::ToSnakeCase as _;
 
@@ -44,7 +45,8 @@ const COMMENTS_AND_STRINGS: &[Delimiters] = &[
     Delimiters { start: "'", end: "'" },
 ];
 
-// Methods and types of a module may hide the plain names of these.
+// Generated code uses these qualified names, because a method or type of the module may hide the
+// plain ones, such as `tuple`.
 pub(super) const TUPLE: &str = "_builtins.tuple";
 pub(super) const PROPERTY: &str = "_builtins.property";
 pub(super) const NEVER: &str = "_typing.Never";
@@ -95,7 +97,7 @@ pub(super) fn taken_for_types(schema: &Schema) -> Scope {
 fn runtime_names() -> Scope {
     let runtime = runtime::python(&OPTIONAL_IMPORTS.map(|import| import.line));
     let mut scope = Scope::of_code(&runtime, COMMENTS_AND_STRINGS);
-    // The words in lower case are local variables, except for those in the list.
+    // The words in lower case are local variables, except for those in `RUNTIME_GLOBALS`.
     scope.taken.retain(|name| !name.starts_with(char::is_lowercase));
     for name in RUNTIME_GLOBALS.split(' ') {
         scope.reserve(name);
@@ -119,7 +121,8 @@ pub(super) fn is_attribute_name(name: &str) -> bool {
     is_identifier(name) && name.is_ascii() && !KEYWORDS.contains(&name) && !name.starts_with("__")
 }
 
-/// Returns the name of the method or parameter for a name in the module.
+/// Returns the name of the method or parameter for a name in the module. It is in snake case, and gets a `_` if it
+/// is a member of every client, or a keyword.
 pub(super) fn variable_name(name: &str) -> String {
     let member = identifier(&name.to_snake_case(), RESERVED_MEMBERS);
     identifier(&member, KEYWORDS)

@@ -3,6 +3,9 @@
 //! Python has no anonymous type with fields. So each object inside another type becomes a `TypedDict`
 //! of its own, with a name that is derived from its surroundings, such as `JobPayloadItem`. These
 //! definitions pile up while types are written, and [`PythonTypes::take_definitions`] returns them.
+//!
+//! Only a client with *exact* types (`--exact` or `--dates`) has tuples, and types for the parts from
+//! `#[serde(flatten)]`. Other clients get the *outline* of such a type, which leaves these parts out.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,9 +28,10 @@ pub(super) struct PythonTypes<'a> {
     top_level: Scope,
     /// The name in Python of each named type, by its name in the schema.
     names: BTreeMap<&'a str, String>,
-    /// A second name for each type that hides a built-in one. Other types refer to it by that name,
-    /// because before the definition, mypy takes the first name for the built-in type.
+    /// An alias for each type that hides a built-in one, such as `_KeyError` for `KeyError`. Other types use
+    /// the alias, because above the definition, mypy takes `KeyError` for the built-in type.
     aliases: BTreeMap<String, String>,
+    /// The source of the definitions that have not been taken yet.
     definitions: String,
 }
 
@@ -69,9 +73,10 @@ impl<'a> PythonTypes<'a> {
         std::mem::take(&mut self.definitions)
     }
 
+    /// Defines a named type of the schema, and its alias if it has one.
     fn define(&mut self, name: &str, definition: &Definition) {
         if self.precision.is_date(definition) {
-            // The description would speak of microseconds.
+            // The schema's description says that a timestamp is a number of microseconds, so leave it out.
             self.define_alias(name, "_datetime.datetime");
         } else {
             let ty =
@@ -107,12 +112,13 @@ impl<'a> PythonTypes<'a> {
 
     /// Returns the definition of a `TypedDict`.
     fn typed_dict(&mut self, name: &str, fields: &[Field]) -> String {
-        // A class can be final, and only then do type checkers tell the variants of a union apart.
-        // But a class can have only fields whose names are identifiers.
+        // Python has two syntaxes: a class, and the call `TypedDict("Name", {…})`. Only a class can be final, which
+        // type checkers need to tell the variants of a union apart. But its field names must be identifiers.
         let is_class = fields.iter().all(|field| is_attribute_name(&field.name));
         let mut body = String::new();
         for field in fields {
-            // An object with one field is usually a variant, and already has the field in its name.
+            // An object with one field is usually a variant such as `CommandSet`, which is named after that field.
+            // Its content becomes `CommandSetFields`, not `CommandSetSet`.
             let name_hint = if fields.len() == 1 {
                 format!("{name}Fields")
             } else {
@@ -137,7 +143,8 @@ impl<'a> PythonTypes<'a> {
         format!("@final\nclass {name}(TypedDict):\n{body}")
     }
 
-    /// Writes a type as an expression. If it has fields, `name_hint` becomes its name.
+    /// Returns a type as an expression. Also defines a `TypedDict` for each object in it, with a name that
+    /// begins with `name_hint`.
     pub(super) fn inline(&mut self, ty: &Type, name_hint: &str) -> String {
         let is_exact = self.precision.is_exact();
         match ty {
@@ -186,7 +193,7 @@ impl<'a> PythonTypes<'a> {
         }
     }
 
-    /// A variant of the form `{"name":content}` has that name in the name of its type.
+    /// Writes a variant of an enum. With the hint `Command`, the variant `{"set":…}` is named `CommandSet`.
     fn variant(&mut self, variant: &Variant, name_hint: &str) -> String {
         let suffix = match variant.ty.outline() {
             Type::Object(fields) if fields.len() == 1 => fields[0].name.to_upper_camel_case(),
@@ -195,7 +202,8 @@ impl<'a> PythonTypes<'a> {
         self.inline(&variant.ty, &format!("{name_hint}{suffix}"))
     }
 
-    /// One form of a type with flattened parts has the values of its tags in the name of its type.
+    /// Writes one of the objects that a type with flattened parts can be. Its constant fields extend its name:
+    /// with the hint `Shape`, the object with `"kind":"circle"` is named `ShapeCircle`.
     fn form(&mut self, form: &Form, name_hint: &str) -> String {
         let Type::Object(fields) = &form.ty else { return self.inline(&form.ty, name_hint) };
         if form.other_keys.is_some() {
@@ -260,7 +268,7 @@ fn doc_comment(text: &str) -> String {
 /// Returns a docstring with a line break at its end.
 pub(super) fn docstring(text: &str, indentation: &str) -> String {
     let text = comment_lines(text).join("\n").replace('\\', "\\\\").replace("\"\"\"", "'''");
-    // A quote at the end must not run into the closing quotes.
+    // A quote at the end of the text must not run into the closing quotes.
     let padding = if text.ends_with('"') { " " } else { "" };
     format!("{indentation}\"\"\"{text}{padding}\"\"\"\n")
 }

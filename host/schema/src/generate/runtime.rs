@@ -1,5 +1,7 @@
 //! Joins the source files of a runtime into one text, because a generated client is a single file.
 //!
+//! The *runtime* is the part of a client that is the same for all modules.
+//!
 //! The files in `typescript/`, `react/` and `python/` are real modules, so that linters and type
 //! checkers can read them where they are. That gives them three rules:
 //!
@@ -126,6 +128,7 @@ fn python_imports(further_imports: &[&str]) -> String {
     imports + ")\n"
 }
 
+/// Joins the files, without the paragraphs that begin with one of the prefixes in `left_out`.
 fn join(sources: &[&str], separator: &str, left_out: &[&str]) -> String {
     let is_kept = |paragraph: &&str| !left_out.iter().any(|start| paragraph.starts_with(start));
     let mut files = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! JSON alone does not tell an integer from a float, a tuple from a list, or a timestamp from a number.
 //! A runtime looks these up in the *shape* of a value. `JsonShape` in `typescript/shapes.ts` describes
-//! the format of a shape.
+//! the format of a shape. The runtime is the part of a generated client that all modules share.
 
 use super::merge::Form;
 use super::source_text::quoted;
@@ -27,13 +27,15 @@ pub(super) fn entries(schema: &Schema, language: Language, precision: Precision)
 
     for (name, job) in &schema.jobs {
         add(&format!("job/{name}"), shapes.of(&job.payload));
+        // A worker reports the outcome of a job with this reserved command.
         add(&format!("command/quorate.jobs.{name}"), shapes.of_report(&job.result));
     }
     for kind in TYPED_KINDS {
         add(kind_name(kind), shapes.of(schema.payload_type(kind)));
     }
     // Python sends all arguments as they are, except for dates.
-    if language != Language::Python || precision == Precision::Dates {
+    let converts_arguments = language != Language::Python || precision == Precision::Dates;
+    if converts_arguments {
         for kind in CALL_KINDS {
             for operation in schema.operations_of(kind) {
                 let Some(argument) = operation.argument else { continue };
@@ -103,7 +105,8 @@ impl Shapes<'_> {
     }
 
     fn of_object(&self, fields: &[Field], other_keys: Option<&Type>) -> String {
-        // Tags come first, so that the runtime rules out a variant before it looks at the content.
+        // Sort the tags, which are constants, to the front. The runtime then rules out a wrong variant by its tag,
+        // before it looks at the content.
         let mut fields: Vec<&Field> = fields.iter().collect();
         fields.sort_by_key(|field| !matches!(field.ty, Type::Constant(_)));
         let fields: Vec<String> = fields.into_iter().map(|field| self.of_field(field)).collect();

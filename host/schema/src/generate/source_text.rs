@@ -18,7 +18,7 @@ pub(super) fn quoted(text: &str) -> String {
     json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
 }
 
-/// Splits a text into lines for a comment, without the characters that could end a line early.
+/// Splits a string into lines for a comment, without the characters that could end a line early.
 pub(super) fn comment_lines(text: &str) -> Vec<String> {
     let is_special = |char: char| char.is_control() || matches!(char, '\u{2028}' | '\u{2029}');
     text.lines().map(|line| line.replace(is_special, " ").trim_end().to_owned()).collect()

@@ -1,8 +1,9 @@
 //! Assembles a client in TypeScript: the runtime, the module's types, its errors, and its class.
 //!
-//! The runtime and the generated code share one file, and so one namespace. If the module has a name
-//! that the runtime uses too, the declaration gets a `_`, and is exported under the original name.
-//! So a change of the runtime never changes what programs import.
+//! The *runtime* is the code in `typescript/`, which is the same for all modules. It shares one file,
+//! and so one namespace, with the generated code. If the module has a name that the runtime uses too,
+//! the declaration gets a `_`, and is exported under the original name. So a change of the runtime
+//! never changes what programs import.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -41,7 +42,7 @@ const COMMENTS: &[Delimiters] =
 const HOOKS: &[&str] =
     &["QuorateProvider", "skip", "useCommand", "useConnection", "useLive", "usePages"];
 
-/// `language` is TypeScript or React.
+/// Returns the whole file of a client. `language` is TypeScript or React.
 pub(super) fn client(schema: &Schema, language: Language, precision: Precision) -> String {
     let has_hooks = language == Language::React;
     let mut runtime = runtime::typescript();
@@ -62,7 +63,8 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     }
     let job_attempt =
         if schema.jobs.is_empty() { None } else { Some(exports.declare_type("JobAttempt")) };
-    // Clients of early releases lack these exports, so the module's names take precedence.
+    // These exports come last. Early releases lacked them, so programs may already import a type of the module
+    // under such a name, and that type must keep it.
     exports.export_from_runtime("QuorateStore");
     if has_hooks {
         for hook in HOOKS {
@@ -73,7 +75,7 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     let types = TypeScriptTypes { schema, precision, names: type_names };
     let mut member_names = Scope::default();
     let members = class_members(&types, &class.name, &mut member_names);
-    // A command with this name takes precedence over the runtime's method.
+    // If a command is called `closeSession`, the runtime's method of that name becomes `closeSession_`.
     let runtime = fill(&runtime, "closeSession", &member_names.add("closeSession"));
     let runtime = fill_in_types(&runtime, schema, precision);
 
@@ -82,13 +84,7 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     if let Some(Declared { export, name }) = job_attempt {
         let _ = write!(file, "{export}type {name} = QuorateJob;\n\n");
     }
-    for (error, Declared { export, name }) in schema.errors.iter().zip(error_classes) {
-        let comment = doc_comment(error.description.as_deref(), "");
-        let fields = types.inline(&error.fields);
-        let _ = writeln!(file, "{comment}{export}class {name} extends QuorateError {{");
-        let _ = writeln!(file, "  declare readonly fields: {fields};\n}}");
-        let _ = writeln!(file, "ERRORS.set({}, {name});\n", error.code);
-    }
+    write_error_classes(&mut file, &types, error_classes);
     let Declared { export, name } = class;
     let command = types.inline(&schema.command);
     let request = types.inline(&schema.request);
@@ -98,13 +94,26 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     file
 }
 
+/// Writes a class for each named error of the module, and registers it with the runtime under the error's code.
+/// `classes` are in the order of the schema's errors.
+fn write_error_classes(file: &mut String, types: &TypeScriptTypes<'_>, classes: Vec<Declared>) {
+    for (error, Declared { export, name }) in types.schema.errors.iter().zip(classes) {
+        let comment = doc_comment(error.description.as_deref(), "");
+        let fields = types.inline(&error.fields);
+        let _ = writeln!(file, "{comment}{export}class {name} extends QuorateError {{");
+        let _ = writeln!(file, "  declare readonly fields: {fields};\n}}");
+        let _ = writeln!(file, "ERRORS.set({}, {name});\n", error.code);
+    }
+}
+
 /// Returns the module's name as that of a class. It gets a suffix if a type has the same name.
 fn class_name(schema: &Schema) -> String {
     let name = identifier(&schema.name.to_upper_camel_case(), RESERVED_EXPORTS);
     if schema.types.contains_key(&name) { name + "Client" } else { name }
 }
 
-/// Gives the runtime the precision, the shapes and the partition keys of the module.
+/// Gives the runtime the precision, the partition keys and the *shapes*: a table of the module's types
+/// that it reads while the program runs.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let exact = format!("EXACT: boolean = {}", precision.is_exact());
     let shapes = table_body(&shapes::entries(schema, Language::TypeScript, precision), "  ");
@@ -125,6 +134,7 @@ struct Exports {
 }
 
 impl Exports {
+    /// Begins with all words of `runtime`, and the keywords, as taken local names.
     fn beside(runtime: &str) -> Self {
         let mut local_names = Scope::of_code(runtime, COMMENTS);
         for word in KEYWORDS.split(' ') {
@@ -141,7 +151,8 @@ impl Exports {
         self.declare(name, "export")
     }
 
-    /// `keywords` begin the export statement, if the declaration needs one.
+    /// Chooses the name inside the file, and the name that programs import. If they differ, adds a statement such as
+    /// `export type { Map_ as Map };`, which begins with `keywords`.
     fn declare(&mut self, name: &str, keywords: &str) -> Declared {
         let public = self.public_names.add(identifier(name, RESERVED_EXPORTS));
         let local = self.local_names.add(public.as_str());

@@ -2,7 +2,15 @@
 //!
 //! Each command is a method of the class. Queries, live queries and workers are grouped in the
 //! properties `query`, `live` and `work`. Every method only passes its arguments on to the class
-//! `Quorate` in `typescript/client.ts`.
+//! `Quorate` in `typescript/client.ts`:
+//!
+//! ```text
+//! set(args: { key: string; value: string }, options?: Options): Promise<void> {
+//!   return this.call("/set", args, "done", options);
+//! }
+//! ```
+//!
+//! The arguments are the path, the *content*, and the name of the variant of the response that has the result.
 
 use std::fmt::Write as _;
 
@@ -14,16 +22,17 @@ use super::source_text::quoted;
 use super::typescript_types::{TypeScriptTypes, doc_comment};
 use crate::{Field, Operation, Type, path_segment};
 
-/// Members that every client has. A command with one of these names gets a `_`.
+/// Members that every client has. The method for a command with one of these names ends with `_`.
 const RESERVED_MEMBERS: &[&str] =
     &["constructor", "query", "session", "requests", "stream", "call", "ask"];
-/// An early release gave commands with these names a `_`. They keep that name as an alias.
+/// An early release reserved these names too. For programs that call `send_`, a command `send` has both methods.
 const ALIASED_MEMBERS: &[&str] =
     &["send", "open", "acknowledge", "exchange", "headers", "node", "urls"];
 
 /// A way to call the queries of a module.
 struct QueryMode {
     description: &'static str,
+    /// The method of the class `Quorate` that runs the query.
     runtime_method: &'static str,
     options_type: &'static str,
     /// The generic type around the answer.
@@ -64,7 +73,7 @@ struct Signature {
     parameters: String,
     /// The type of the result, without a promise around it.
     result: String,
-    /// The arguments for the method of the runtime.
+    /// The arguments for the method of the class `Quorate`.
     arguments: String,
 }
 
@@ -83,6 +92,7 @@ impl Signature {
             parameters = format!("{content}: {}{default}, ", types.inline(argument));
         }
         let returned = types.schema.returned(kind, operation);
+        // The class `Quorate` unwraps the result from this variant of the response or answer.
         let variant = match returned.variant {
             Some(name) => quoted(name),
             None => "undefined".to_owned(),
@@ -102,10 +112,11 @@ fn may_be_empty_object(types: &TypeScriptTypes<'_>, ty: &Type) -> bool {
     if !types.schema.fields(ty).is_some_and(are_optional) {
         return false;
     }
-    // With exact types, the flattened parts must not require a field either.
     if !types.precision.is_exact() {
         return true;
     }
+    // With `--exact` or `--dates`, the type also has the parts from `#[serde(flatten)]`. `merge` lists the
+    // objects that the type can then be, and one of them must have no required field.
     let forms = types.schema.merge(ty);
     forms.iter().any(|form| matches!(&form.ty, Type::Object(fields) if are_optional(fields)))
 }
@@ -117,7 +128,8 @@ fn result_type(types: &TypeScriptTypes<'_>, ty: &Type) -> String {
     }
 }
 
-/// Returns a method for each command. If the commands have no names, the only method is `run`.
+/// Returns a method for each command. If the commands have no names, because their type is not an
+/// enum, the only method is `run`.
 fn commands(types: &TypeScriptTypes<'_>, names: &mut Scope) -> String {
     let schema = types.schema;
     let commands = schema.commands();
@@ -135,7 +147,7 @@ fn commands(types: &TypeScriptTypes<'_>, names: &mut Scope) -> String {
         let name = names.add(identifier(&command.name.to_lower_camel_case(), RESERVED_MEMBERS));
         text += &command_method(&name, command.variant.description.as_deref(), &signature);
         if ALIASED_MEMBERS.contains(&name.as_str()) {
-            // The name is taken, so the alias gets the `_`.
+            // The name is taken by now, so `add` appends the `_`.
             let alias = names.add(name.as_str());
             let description = format!("@deprecated Use `{name}`.");
             text += &command_method(&alias, Some(&description), &signature);
@@ -201,14 +213,14 @@ fn workers(types: &TypeScriptTypes<'_>, member: &str) -> String {
     let description = "Runs a function for each job, until the worker is stopped.";
     let mut names = Scope::default();
     let mut text = format!("\n  /** {description} */\n  readonly {member} = {{\n");
-    for (jobs, job) in &types.schema.jobs {
-        let name = names.add(identifier(&jobs.to_lower_camel_case(), &[]));
+    for (job_kind, job) in &types.schema.jobs {
+        let name = names.add(identifier(&job_kind.to_lower_camel_case(), &[]));
         let payload = types.inline(&job.payload);
         // If the module expects no result, the handler may return anything.
         let has_result = job.result != Type::Null;
         let result = types.inline(if has_result { &job.result } else { &Type::Any });
         let handler = format!("handler: QuorateJobHandler<{payload}, {result}>");
-        let arguments = format!("{}, {has_result}, handler, options", quoted(jobs));
+        let arguments = format!("{}, {has_result}, handler, options", quoted(job_kind));
         let _ = writeln!(
             text,
             "    {name}: ({handler}, options?: QuorateWorkOptions): Promise<void> =>"

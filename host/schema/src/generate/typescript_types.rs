@@ -1,4 +1,7 @@
-//! Writes the types of a module in TypeScript.
+//! Writes the types of a module in TypeScript, for a generated client.
+//!
+//! A client has *exact* types if it is generated with `--exact` or `--dates`, and is *loose*
+//! otherwise. With exact types, a *wide* integer, which may exceed 2^53, is a `bigint`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -30,7 +33,7 @@ impl TypeScriptTypes<'_> {
         for (schema_name, definition) in &self.schema.types {
             let Declared { export, name } = &self.names[schema_name.as_str()];
             if self.precision.is_date(definition) {
-                // The description would speak of microseconds.
+                // Leave out the description, which calls the type microseconds.
                 let _ = write!(text, "{export}type {name} = QuorateDate;\n\n");
             } else {
                 let comment = doc_comment(definition.description.as_deref(), "");
@@ -91,7 +94,7 @@ impl TypeScriptTypes<'_> {
         }
     }
 
-    /// Writes a type with flattened parts as the union of its forms.
+    /// Writes a type with parts from `#[serde(flatten)]` as the union of the objects that it can be.
     fn flattened(&self, ty: &Type) -> String {
         let mut alternatives = Vec::new();
         for form in self.schema.merge(ty) {
@@ -100,7 +103,7 @@ impl TypeScriptTypes<'_> {
                 other => self.inline(other),
             });
         }
-        // A loose client also allows every value of the outline.
+        // A loose client also accepts the type's *outline*, which leaves out the flattened parts.
         if !self.precision.is_exact() {
             alternatives.push(match ty.outline() {
                 // This allows the same values as `unknown`, but editors still suggest the fields.
@@ -123,7 +126,8 @@ impl TypeScriptTypes<'_> {
         format!("{{ {} }}", members.join("; "))
     }
 
-    /// Unlike `Record`, an index signature can be recursive. But it must allow the fields too.
+    /// Writes `[key: string]: TYPE` for the keys that are not among the fields. `Record` would not do, because it
+    /// cannot be recursive. TypeScript applies the signature to the fields too, so `TYPE` includes their types.
     fn index_signature(&self, fields: &[Field], other_values: &Type) -> String {
         let mut types: Vec<String> = fields.iter().map(|field| self.inline(&field.ty)).collect();
         types.push(self.inline(other_values));

@@ -1,4 +1,7 @@
 //! A damaged `raft.redb` must give the right data, or an error that names the file.
+//!
+//! The helpers come from `log_test.rs`: `entry(term, index, content_bytes)`, `id(term, index)` and
+//! `vote(term)`. With `small(0)`, no durable entry stays in memory, so reads go to the file.
 
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
@@ -10,9 +13,13 @@ use crate::memory_disk::MemoryDisk;
 
 /// Length of redb's header, which says which commit is the newest.
 const HEADER_BYTES: usize = 64;
+/// Size of redb's page cache.
+const CACHE_BYTES: usize = 1 << 20;
 
+/// Random flips skip each piece of this size that has only zeros, because it is probably unused.
 const SECTOR_BYTES: usize = 128;
 
+/// The bounds, the vote, the committed position and the entries of a log.
 type Contents = (LogBounds, Option<Vote>, Option<LogPosition>, Vec<LogEntry>);
 
 async fn contents(log: &LogStore) -> Contents {
@@ -24,7 +31,7 @@ fn try_open(disk: &MemoryDisk) -> Result<LogStore, Error> {
     LogStore::open(&Driver::simulation(1, 0), disk, &NODE, small(0), None)
 }
 
-/// A file that was closed cleanly after all kinds of writes.
+/// Returns a file that was closed cleanly after all kinds of writes, and the log that it holds.
 async fn sample() -> (Vec<u8>, Contents) {
     let disk = MemoryDisk::new();
     let log = try_open(&disk).unwrap();
@@ -44,45 +51,46 @@ async fn sample() -> (Vec<u8>, Contents) {
     (disk.contents(FILE).unwrap(), expected)
 }
 
-/// Opens a file, reads it, writes to it, and opens it again, as a node does. Returns true if the
-/// file was refused. Otherwise all data must be right.
+/// Opens a file, reads it, writes to it, and opens it again, as a node does. Returns true if the first
+/// open fails. Later steps may fail too, but no step may return wrong data. `what` names the case in messages.
 async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
     let disk = MemoryDisk::new();
     disk.place(FILE, bytes);
-    let named = |error: &dyn std::error::Error| {
+    let assert_names_file = |error: &dyn std::error::Error| {
         let text = error.to_string();
         assert!(text.contains(FILE), "{what}: {text}");
     };
     let log = match try_open(&disk) {
         Ok(log) => log,
         Err(error) => {
-            named(&error);
+            assert_names_file(&error);
             return true;
         }
     };
     assert_eq!(&contents(&log).await, expected, "{what}");
-    // The damage may be in redb's list of free pages.
+    // Write too, because the damage may be in redb's list of free pages.
     let end = log.bounds().end;
-    let written = async {
+    let writes = async {
         for n in 0..3 {
             log.append(vec![entry(2, end + n, 5000)], drop).await?;
             log.save_vote(vote(40 + n)).await?;
         }
         Ok::<_, io::Error>(())
     };
-    let written = written.await.is_ok();
+    let has_written = writes.await.is_ok();
     if let Err(error) = log.close().await {
-        named(&error);
+        assert_names_file(&error);
     }
     match try_open(&disk) {
-        Ok(log) if written => {
-            let (_, found, _, entries) = contents(&log).await;
-            assert_eq!(found, Some(vote(42)), "{what}");
+        Ok(log) if has_written => {
+            // Expect the last of the three votes, and the old entries (`expected.3`) before the three new ones.
+            let (_, found_vote, _, entries) = contents(&log).await;
+            assert_eq!(found_vote, Some(vote(42)), "{what}");
             assert_eq!(entries.len(), expected.3.len() + 3, "{what}");
             assert_eq!(entries[..expected.3.len()], expected.3, "{what}");
         }
         Ok(_) => {}
-        Err(error) => named(&error),
+        Err(error) => assert_names_file(&error),
     }
     false
 }
@@ -100,13 +108,13 @@ async fn a_flipped_bit_is_harmless_or_refused() {
     let sectors = bytes.chunks(SECTOR_BYTES).enumerate();
     let used = sectors.filter(|(_, sector)| sector.iter().any(|byte| *byte != 0));
     let used: Vec<usize> = used.map(|(sector, _)| sector).collect();
-    let anywhere: Vec<usize> = (0..FLIPS)
+    let random_bits: Vec<usize> = (0..FLIPS)
         .map(|flip| {
-            let within = random.next_u64() as usize % (SECTOR_BYTES * 8);
-            used[flip % used.len()] * SECTOR_BYTES * 8 + within
+            let bit_in_sector = random.next_u64() as usize % (SECTOR_BYTES * 8);
+            used[flip % used.len()] * SECTOR_BYTES * 8 + bit_in_sector
         })
         .collect();
-    for bit in (0..HEADER_BYTES * 8).chain(anywhere) {
+    for bit in (0..HEADER_BYTES * 8).chain(random_bits) {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         let what = format!("bit {bit}");
@@ -149,9 +157,11 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     let after_vote = disk.contents(FILE).unwrap();
     let after_append = commit(&log, 20).await;
     let mut random = ChaCha12Rng::seed_from_u64(78);
-    for (image, entries) in [(after_vote, 20..=20), (after_append, 20..=21)] {
+    // Each case has the file as a crash leaves it, and the numbers of entries that may survive.
+    for (image, lengths) in [(after_vote, 20..=20), (after_append, 20..=21)] {
         let (mut refused, mut shorter) = (0, 0);
         for _ in 0..300 {
+            // Pick a random bit in a sector that is in use.
             let bit = loop {
                 let bit = random.next_u64() as usize % (image.len() * 8);
                 let sector = bit / 8 / SECTOR_BYTES * SECTOR_BYTES;
@@ -173,8 +183,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
             };
             let (_, voted, _, found) = contents(&log).await;
             assert_eq!(voted, Some(vote(3)), "bit {bit}");
-            assert!(entries.contains(&(found.len() as u64)), "bit {bit}: {}", found.len());
-            shorter += u32::from(found.len() as u64 != *entries.end());
+            assert!(lengths.contains(&(found.len() as u64)), "bit {bit}: {}", found.len());
+            shorter += u32::from(found.len() as u64 != *lengths.end());
             for (index, found) in (0..).zip(found) {
                 assert_eq!(found, entry(1, index, 300), "bit {bit}");
             }
@@ -183,6 +193,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     }
 }
 
+/// redb silently drops such a commit. The log notices, because the file `raft.end` says how far it has
+/// acknowledged entries. Without that file, the log opens, and lacks the last entry.
 #[tokio::test(start_paused = true)]
 async fn acknowledged_commit_that_is_damaged_after_a_crash_is_refused() {
     let disk = MemoryDisk::new();
@@ -197,6 +209,7 @@ async fn acknowledged_commit_that_is_damaged_after_a_crash_is_refused() {
     let after = disk.contents(FILE).unwrap();
     let changed = (HEADER_BYTES..after.len()).filter(|at| before.get(*at) != Some(&after[*at]));
     let mut refused = 0;
+    // Damage a sample of the bytes that the last commit has written.
     for at in changed.step_by(23) {
         let crashed = disk.copy();
         crashed.damage(FILE, |bytes| bytes[at] ^= 1);
@@ -227,9 +240,9 @@ async fn missing_meta_field_is_noticed() {
     let (bytes, expected) = sample().await;
     let mut refused = 0;
     for name in [&b"vote"[..], b"purged", b"committed", b"newest"] {
-        let places = bytes.windows(name.len()).enumerate();
-        let places = places.filter(|(_, window)| *window == name);
-        for (at, _) in places {
+        let occurrences = bytes.windows(name.len()).enumerate();
+        let occurrences = occurrences.filter(|(_, window)| *window == name);
+        for (at, _) in occurrences {
             for bit in 0..name.len() * 8 {
                 let mut damaged = bytes.clone();
                 damaged[at + bit / 8] ^= 1 << (bit % 8);
@@ -238,6 +251,7 @@ async fn missing_meta_field_is_noticed() {
             }
         }
     }
+    // The four names have 25 bytes together. A flip of any of their bits must be refused.
     assert!(refused >= 25 * 8, "{refused}");
 }
 
@@ -245,7 +259,7 @@ async fn missing_meta_field_is_noticed() {
 fn rewritten(bytes: &[u8], rewrite: impl FnOnce(&redb::WriteTransaction)) -> Vec<u8> {
     let disk = MemoryDisk::new();
     disk.place(FILE, bytes.to_vec());
-    let (database, _) = file::open(&disk, &NODE, 1 << 20).unwrap();
+    let (database, _) = file::open(&disk, &NODE, CACHE_BYTES).unwrap();
     let transaction = database.begin_write().unwrap();
     rewrite(&transaction);
     transaction.commit().unwrap();
@@ -273,6 +287,7 @@ async fn damage_that_redb_cannot_see_is_found_by_our_checksums() {
         assert!(is_refused(damaged, &expected, mark).await, "{mark}");
     }
     let damaged = rewritten(&bytes, |transaction| {
+        // A frame is a run of entries. Its key is the index of the first one.
         let mut frames = transaction.open_table(file::FRAMES).unwrap();
         let value = flipped(frames.get(100).unwrap().unwrap().value());
         frames.insert(100, value.as_slice()).unwrap();
@@ -283,7 +298,7 @@ async fn damage_that_redb_cannot_see_is_found_by_our_checksums() {
 #[tokio::test(start_paused = true)]
 async fn a_newer_format_is_refused() {
     let disk = MemoryDisk::new();
-    let (database, _) = file::open(&disk, &NODE, 1 << 20).unwrap();
+    let (database, _) = file::open(&disk, &NODE, CACHE_BYTES).unwrap();
     let transaction = database.begin_write().unwrap();
     let mut meta = transaction.open_table(file::META).unwrap();
     let newer = file::FORMAT + 1;

@@ -1,10 +1,14 @@
 //! `raft.end`: the end of the log that this node has acknowledged.
 //!
-//! After a crash, redb drops a last commit with a wrong checksum. That is right for an interrupted commit, but
-//! loses acknowledged entries if the commit was complete and is damaged. The marker tells the two apart: it is
-//! written after a commit is durable. It is not synced, so it may be behind after a power loss, but never ahead.
+//! After a crash, redb silently drops the last commit if its checksum is wrong. That is right if the crash has
+//! interrupted the commit. But the commit may also have been complete, and damaged later. Then the node loses entries
+//! that it has acknowledged.
 //!
-//! Closing the log clears the marker. redb itself refuses any damage then.
+//! The marker tells the two cases apart. It is written after a commit is durable, so a log that ends before the marker
+//! has lost a complete commit. This write is not synced. After a power loss, the marker may therefore be behind the
+//! log, but never ahead of it.
+//!
+//! Closing the log clears the marker. After a clean close, redb reports a damaged commit instead of dropping it.
 
 use std::io;
 
@@ -20,7 +24,8 @@ pub const END_FILE: &str = "raft.end";
 #[derive(Debug)]
 pub(super) struct EndMarker {
     file: Box<dyn StorageBackend>,
-    /// Part of the checksum, so that the marker of another log does not count.
+    /// Random id of the data directory. It is part of the checksum, so that the marker of a different log does
+    /// not count.
     incarnation: [u8; 16],
 }
 
@@ -33,6 +38,7 @@ impl EndMarker {
             file.read(0, &mut stored).map_err(io::Error::from)?;
         }
         let marker = Self { file, incarnation: log.identity.incarnation };
+        // A new or torn file fails the checksum, and then counts as no marker.
         let acknowledged = u64::from_be_bytes(stored.as_chunks().0[0]);
         let has_valid_checksum = stored == marker.encode(acknowledged);
         let end = log.end;
@@ -47,7 +53,8 @@ impl EndMarker {
         Ok(marker)
     }
 
-    /// Call this before a commit. The marker must not stay ahead of a log that becomes shorter.
+    /// Call this before a commit. If the commit truncates the log, this first clears the marker on disk. Otherwise a
+    /// crash could leave the marker ahead of the shorter log.
     pub(super) fn prepare<'a>(
         &self,
         mut writes: impl Iterator<Item = &'a LogWrite>,
@@ -59,7 +66,7 @@ impl EndMarker {
         Ok(())
     }
 
-    /// Call this after a commit, and before anybody learns of it.
+    /// Moves the marker past the appended entries. Call this after a commit, and before its writes are acknowledged.
     pub(super) fn advance<'a>(
         &self,
         writes: impl Iterator<Item = &'a LogWrite>,
@@ -86,6 +93,7 @@ impl EndMarker {
         let _ = self.write(0);
     }
 
+    /// `end` is the index after the last acknowledged entry. 0 clears the marker, because no log ends before it.
     fn write(&self, end: u64) -> Result<(), Error> {
         Ok(self.file.write(0, &self.encode(end)).map_err(io::Error::from)?)
     }

@@ -1,12 +1,12 @@
 //! `raft.redb`: its tables, and how they are created, checked, written and read.
 //!
-//! The table `frames` has the entries, see [`frame`](super::frame). The table `meta` has `format`,
-//! `identity`, `vote`, `purged` and `committed`, each followed by a checksum of 8 bytes. Numbers
-//! are big-endian.
+//! The table `frames` has the entries. A [`frame`](super::frame) is a run of consecutive entries, under
+//! the index of the first one. The table `meta` has `format`, `identity`, `vote`, `purged` and
+//! `committed`, each followed by a checksum of 8 bytes. Numbers are big-endian.
 //!
-//! The newest entries are in `meta`, too, until they fill a page: `newest` has the key and the value of
-//! their frame. A commit takes longer with each page that it writes. `meta` is a single page that changes
-//! with each commit anyway, while a change of `frames` writes a page on each level of its tree.
+//! The frame with the newest entries stays in `meta`, under the name `newest`, until it fills a page. Only then
+//! does it move to `frames`. This makes small commits faster: `meta` is a single page that each commit writes
+//! anyway, while a change of `frames` writes a page on each level of its B-tree.
 
 use std::io;
 use std::ops::Range;
@@ -57,6 +57,7 @@ pub(super) enum LogWrite {
     /// Removes the entries up to this position.
     Purge(LogPosition),
     Vote(Vote),
+    /// Sets the cluster id in the identity.
     Cluster([u8; 16]),
 }
 
@@ -69,6 +70,7 @@ pub(super) struct RecoveredLog {
     pub(super) committed: Option<LogPosition>,
     /// Index of the first entry; equal to `end` if the log is empty.
     pub(super) first: u64,
+    /// Index after the last entry.
     pub(super) end: u64,
     /// The last entry, or the last purged entry if the log is empty.
     pub(super) last: Option<LogPosition>,
@@ -80,16 +82,16 @@ pub(super) fn open(
     expected: &ExpectedIdentity,
     cache_bytes: usize,
 ) -> Result<(Database, RecoveredLog), Error> {
-    let source = |source| Error::Open { source };
-    if !disk.exists(FILE).map_err(source)? {
+    let open_error = |source| Error::Open { source };
+    if !disk.exists(FILE).map_err(open_error)? {
         let identity = expected.for_new_file();
-        let identity = identity.ok_or_else(|| source(io::ErrorKind::NotFound.into()))?;
+        let identity = identity.ok_or_else(|| open_error(io::ErrorKind::NotFound.into()))?;
         // Rename the new file only when it is complete. So an empty `raft.redb` is always damage.
-        disk.remove(NEW_FILE).map_err(source)?;
+        disk.remove(NEW_FILE).map_err(open_error)?;
         let database = open_database(disk, NEW_FILE, cache_bytes)?;
         guarded(|| write_header(&database, &identity))?;
         drop(database);
-        disk.rename(NEW_FILE, FILE).map_err(source)?;
+        disk.rename(NEW_FILE, FILE).map_err(open_error)?;
     }
     let database = open_database(disk, FILE, cache_bytes)?;
     let recovered = guarded(|| recover(&database, expected))?;
@@ -107,7 +109,8 @@ pub(super) fn identity(disk: &dyn Disk) -> Result<Option<Identity>, Error> {
 
 fn open_database(disk: &dyn Disk, name: &str, cache_bytes: usize) -> Result<Database, Error> {
     let backend = disk.open_database(name).map_err(|source| Error::Open { source })?;
-    guarded(|| Ok(redb_file::open(name, backend, cache_bytes, true)?))
+    let check_integrity = true;
+    guarded(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?))
 }
 
 /// Writes the format and the identity, and creates the tables.
@@ -148,26 +151,28 @@ fn check_frames(
     transaction: &ReadTransaction,
     purged: Option<LogPosition>,
 ) -> Result<(u64, u64, Option<LogPosition>), Error> {
-    let begin = purged.map(|purged| purged.index + 1);
+    let after_purged = purged.map(|purged| purged.index + 1);
     let mut last_frame: Option<Frame> = None;
-    let mut first = None;
-    // The first frame may still have purged entries at its start.
-    for frame in frames_in(transaction, begin.unwrap_or(0)..u64::MAX)? {
+    // The index at which the first frame starts. That frame may still have purged entries.
+    let mut first_stored = None;
+    for frame in frames_in(transaction, after_purged.unwrap_or(0)..u64::MAX)? {
         let frame = frame?;
-        let expected = last_frame.as_ref().map_or(first, |last| Some(last.end()));
+        // The first frame may start anywhere. Each later one must start where the previous one ends.
+        let expected = last_frame.as_ref().map_or(first_stored, |last| Some(last.end()));
         if expected.is_some_and(|expected| expected != frame.first()) {
             let what = format!("frame {} does not follow the one before it", frame.first());
             return Err(Error::damaged(what));
         }
-        first = first.or_else(|| Some(frame.first()));
+        first_stored = first_stored.or_else(|| Some(frame.first()));
         last_frame = Some(frame);
     }
     let end = last_frame.as_ref().map(Frame::end);
-    let (Some(first), Some(end)) = (first, end) else {
-        let begin = begin.unwrap_or(0);
+    let (Some(first), Some(end)) = (first_stored, end) else {
+        let begin = after_purged.unwrap_or(0);
         return Ok((begin, begin, None));
     };
-    let begin = begin.unwrap_or(first);
+    // The frames have the entries `first..end`. The log is the part of them from `begin` on.
+    let begin = after_purged.unwrap_or(first);
     if begin < first || begin > end {
         let what = format!("entries {begin} to {first} are missing");
         return Err(Error::damaged(what));
@@ -199,10 +204,10 @@ fn write_transaction<'a>(
         has_purge |= matches!(write, LogWrite::Purge(_));
         tables.write(write)?;
     }
-    let bytes = tables.bytes;
+    let bytes = tables.appended_bytes;
     tables.finish(committed)?;
-    // Without a reader, redb frees the replaced pages in a second transaction, which takes a sixth of the
-    // time. With a reader, the next commit frees them. Only a purge must make room at once.
+    // After a commit, redb frees the replaced pages in a second transaction, which takes a sixth of the total
+    // time. An open reader makes redb leave them to the next commit. Only a purge must free its pages at once.
     let _reader = if has_purge { None } else { Some(database.begin_read()?) };
     // After a crash, redb drops the last commit if that was made in one phase and is damaged. A
     // new vote must not be lost this way, or the node could vote twice in one term.
@@ -211,22 +216,23 @@ fn write_transaction<'a>(
     Ok(bytes)
 }
 
+/// The tables during a write transaction.
 struct Tables<'t> {
     frames: Table<'t, u64, &'static [u8]>,
     meta: Table<'t, &'static str, &'static [u8]>,
-    /// The entries after those in `frames`.
-    builder: FrameBuilder,
-    bytes: u64,
+    /// The entries after those in `frames`. `open` loads them from `meta`, and `finish` stores them again.
+    newest: FrameBuilder,
+    appended_bytes: u64,
 }
 
 impl<'t> Tables<'t> {
     fn open(transaction: &'t WriteTransaction) -> Result<Self, Error> {
         let meta = transaction.open_table(META)?;
-        let mut builder = FrameBuilder::default();
+        let mut newest = FrameBuilder::default();
         if let Some(frame) = newest_frame(&meta)? {
-            builder.push_from(&frame, frame.end())?;
+            newest.push_from(&frame, frame.end())?;
         }
-        Ok(Self { frames: transaction.open_table(FRAMES)?, meta, builder, bytes: 0 })
+        Ok(Self { frames: transaction.open_table(FRAMES)?, meta, newest, appended_bytes: 0 })
     }
 
     /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a
@@ -252,10 +258,10 @@ impl<'t> Tables<'t> {
 
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), Error> {
         for entry in entries {
-            self.bytes += entry.encoded_bytes() as u64;
-            self.builder.push(entry);
-            if self.builder.is_full() {
-                self.flush()?;
+            self.appended_bytes += entry.encoded_bytes() as u64;
+            self.newest.push(entry);
+            if self.newest.is_full() {
+                self.move_newest_to_frames()?;
             }
         }
         Ok(())
@@ -263,10 +269,10 @@ impl<'t> Tables<'t> {
 
     /// Writes the entries that are not in `frames`, the format, and the committed position.
     fn finish(mut self, committed: Option<LogPosition>) -> Result<(), Error> {
-        if self.builder.bytes() > NEWEST_FRAME_BYTES_MAX {
-            self.flush()?;
+        if self.newest.bytes() > NEWEST_FRAME_BYTES_MAX {
+            self.move_newest_to_frames()?;
         }
-        match self.builder.take() {
+        match self.newest.take() {
             Some((first, value)) => put_meta(&mut self.meta, "newest", |out| {
                 out.u64(first).raw(value);
             })?,
@@ -277,46 +283,48 @@ impl<'t> Tables<'t> {
         put_meta(&mut self.meta, "committed", |out| committed.encode(out))
     }
 
-    /// Moves the newest entries to `frames`.
-    fn flush(&mut self) -> Result<(), Error> {
-        if let Some((first, value)) = self.builder.take() {
+    fn move_newest_to_frames(&mut self) -> Result<(), Error> {
+        if let Some((first, value)) = self.newest.take() {
             self.frames.insert(first, value)?;
         }
         Ok(())
     }
 
     fn truncate(&mut self, from: u64) -> Result<(), Error> {
-        self.flush()?;
+        self.move_newest_to_frames()?;
         self.frames.retain_in(from.., |_, _| false)?;
         let Some(frame) = last_frame_up_to(&self.frames, from)? else { return Ok(()) };
         if frame.end() > from {
-            self.builder.push_from(&frame, from)?;
-            self.flush()?;
+            // The cut is inside this frame. Write it again with only the entries before the cut.
+            self.newest.push_from(&frame, from)?;
+            self.move_newest_to_frames()?;
         }
         Ok(())
     }
 
     fn purge(&mut self, last: LogPosition) -> Result<(), Error> {
-        self.flush()?;
+        self.move_newest_to_frames()?;
         let begin = last.index + 1;
-        let keep = match last_frame_up_to(&self.frames, begin)? {
+        // A frame stays whole as long as any of its entries is needed.
+        let first_kept = match last_frame_up_to(&self.frames, begin)? {
             Some(frame) if frame.end() > begin => frame.first(),
             _ => begin,
         };
-        self.frames.retain_in(..keep, |_, _| false)?;
+        self.frames.retain_in(..first_kept, |_, _| false)?;
         put_meta(&mut self.meta, "purged", |out| last.encode(out))
     }
 }
 
-/// Returns the frames with the entries of `range`, in order. The first and the last one may lie outside it.
+/// Returns the frames with the entries of `range`, in order. It may return two more, which the caller must
+/// skip: the frame before the range, and the newest frame from `meta`.
 fn frames_in(
     transaction: &ReadTransaction,
     range: Range<u64>,
 ) -> Result<impl Iterator<Item = Result<Frame, Error>>, Error> {
     let frames = transaction.open_table(FRAMES)?;
-    let first = frames.range(..=range.start)?.next_back().transpose()?;
-    let first = first.map_or(range.start, |(key, _)| key.value());
-    let older = frames.range_owned(first..range.end)?.map(|item| {
+    let first_frame = frames.range(..=range.start)?.next_back().transpose()?;
+    let first_key = first_frame.map_or(range.start, |(key, _)| key.value());
+    let older = frames.range_owned(first_key..range.end)?.map(|item| {
         let (key, value) = item?;
         Frame::open(key.value(), value.value())
     });
@@ -338,8 +346,8 @@ fn last_frame_up_to(
     Frame::open(key.value(), value.value()).map(Some)
 }
 
-/// Reads the entries `start..end`: at least one, and at most `bytes_max` if there are more. Stops
-/// where the log ends or an entry is missing.
+/// Reads the entries `start..end`. Stops where the log ends or an entry is missing. Also stops before
+/// the result would exceed `bytes_max`, but the first entry may have any size.
 pub(super) fn read(
     database: &Arc<Database>,
     start: u64,
@@ -438,6 +446,8 @@ impl ExpectedIdentity {
         }
     }
 
+    /// Compares the identity in the file with this one. `Existing` accepts any identity, `Node` compares
+    /// only the node id, and `Identity` also compares the data directory and the cluster.
     fn check(&self, found: &Identity) -> Result<(), Error> {
         let Some(expected) = self.for_new_file() else {
             return Ok(());

@@ -1,7 +1,7 @@
 //! The log as callers see it, and the queue of writes for the log thread.
 //!
-//! Everything here is behind one lock, so that writes are queued in the order of the calls. All
-//! fields include the queued writes, except the vote and the identity: they are the durable ones.
+//! Everything here is behind one lock, so that writes are queued in the order of the calls. The fields
+//! change as soon as a write is queued. Only the vote and the identity change later, when it is durable.
 
 use std::sync::Arc;
 
@@ -26,17 +26,21 @@ pub(super) struct InMemoryLog {
     pub(super) last: Option<LogPosition>,
     /// Index of the first entry; equal to the tail's end if the log is empty.
     pub(super) first: u64,
+    /// The newest entries, including all that are not durable yet.
     pub(super) tail: LogTail,
-    /// Grows when entries are removed. A read of the file that overlaps with this starts again.
+    /// Number of truncations and purges so far. If it changes during a read of the file, the read starts again.
     pub(super) epoch: u64,
-    /// Entries above this index are kept, because their effects are not durable in the state.
+    /// Entries above this index must not be purged, because their effects are not yet durable in `state.redb`.
     pub(super) purge_floor: Option<u64>,
-    /// A requested purge beyond the floor.
+    /// The last entry of a purge that waits for `purge_floor` to rise.
     pub(super) purge_wanted: Option<LogPosition>,
+    /// Sequence number of the last queued write. Writes are numbered from 1 each time the log is opened.
     pub(super) newest_sequence: u64,
+    /// Size of the appended entries that are not durable yet.
     pub(super) unsynced_bytes: usize,
     pub(super) is_closing: bool,
     failure: Option<Arc<Error>>,
+    /// `committed` has changed since the log thread last took a batch.
     committed_is_unsaved: bool,
     queue: Vec<QueuedWrite>,
 }
@@ -45,6 +49,7 @@ pub(super) struct QueuedWrite {
     pub(super) sequence: u64,
     pub(super) write: LogWrite,
     pub(super) done: Option<OnDurable>,
+    /// This write's share of [`InMemoryLog::unsynced_bytes`].
     bytes: usize,
 }
 
@@ -90,6 +95,7 @@ impl InMemoryLog {
         }
     }
 
+    /// `bytes` is the size of the entries of an append, and 0 for all other writes.
     pub(super) fn enqueue(&mut self, write: LogWrite, bytes: usize, done: Option<OnDurable>) {
         debug_assert!(self.failure.is_none(), "a failed log takes no further write");
         self.newest_sequence += 1;
@@ -106,6 +112,7 @@ impl InMemoryLog {
             }
             debug_assert!(self.last < Some(first.position), "the terms in a log never fall");
             self.last = Some(last.position);
+            // `enqueue` below gives the write this sequence number.
             self.tail.append(self.newest_sequence + 1, &entries);
         }
         self.enqueue(LogWrite::Append(entries), bytes, Some(done));
@@ -119,8 +126,9 @@ impl InMemoryLog {
 
     /// Checks that the entries follow the last one. Returns their size in bytes.
     fn check_append(&self, entries: &[LogEntry]) -> Result<usize, Error> {
-        let first = entries.first().map(|entry| entry.position.index);
-        let begin = first.filter(|_| self.was_never_used()).unwrap_or_else(|| self.end());
+        let first_index = entries.first().map(|entry| entry.position.index);
+        // An unused log begins wherever the entries do. Any other log continues at its end.
+        let begin = first_index.filter(|_| self.was_never_used()).unwrap_or_else(|| self.end());
         let mut bytes = 0;
         for (entry, expected) in entries.iter().zip(begin..) {
             let index = entry.position.index;
@@ -138,6 +146,7 @@ impl InMemoryLog {
         Ok(bytes)
     }
 
+    /// Removes the entries after `last`, or all entries for `None`. Refuses to cut into purged or committed ones.
     pub(super) fn truncate_after(&mut self, last: Option<LogPosition>) -> Result<(), Error> {
         let from = last.map_or(0, |last| last.index + 1);
         if from >= self.end() {
@@ -153,6 +162,7 @@ impl InMemoryLog {
             let what = format!("to truncate from {from} on: entries up to {index} are committed");
             return Err(Error::request(what));
         }
+        // A log that was never purged may begin after `from`. If the cut is at `first`, no entry is left.
         let from = from.max(self.first);
         self.last = if from == self.first { self.purged } else { last };
         self.tail.truncate(from);
@@ -161,7 +171,7 @@ impl InMemoryLog {
         Ok(())
     }
 
-    /// Removes entries up to `last`. The caller has compared `last` with the floor.
+    /// Removes entries up to `last`, which must not be above `purge_floor`. It may be beyond the end of the log.
     pub(super) fn purge(&mut self, last: LogPosition) {
         if self.purged.is_some_and(|purged| purged.index >= last.index) {
             return;
@@ -184,21 +194,22 @@ impl InMemoryLog {
         self.committed_is_unsaved = true;
     }
 
-    /// Takes the queue. Returns `None` if it is empty. A committed position alone is written only
-    /// when the log closes.
+    /// Takes the writes for the log thread's next transaction, if there are any. A new committed position
+    /// goes along with them. It causes a transaction of its own only when the log closes.
     pub(super) fn take_batch(&mut self) -> Option<WriteBatch> {
-        let is_last = self.is_closing && self.committed_is_unsaved;
-        if self.failure.is_some() || self.queue.is_empty() && !is_last {
+        let must_save_committed = self.is_closing && self.committed_is_unsaved;
+        let has_nothing_to_write = self.queue.is_empty() && !must_save_committed;
+        if self.failure.is_some() || has_nothing_to_write {
             return None;
         }
-        let unsaved = std::mem::take(&mut self.committed_is_unsaved);
+        let was_unsaved = std::mem::take(&mut self.committed_is_unsaved);
         Some(WriteBatch {
             writes: std::mem::take(&mut self.queue),
-            committed: self.committed.filter(|_| unsaved),
+            committed: self.committed.filter(|_| was_unsaved),
         })
     }
 
-    /// Records that a batch is durable.
+    /// Records that a batch is durable. The tail may then shrink to `tail_bytes`.
     pub(super) fn complete(&mut self, batch: &WriteBatch, tail_bytes: usize) {
         for queued in &batch.writes {
             self.unsynced_bytes -= queued.bytes;
@@ -217,7 +228,7 @@ impl InMemoryLog {
         }
     }
 
-    /// Keeps the first failure. Returns it, together with the writes that are lost.
+    /// Marks the log as failed. Returns its first failure, and the queued writes, which will never be written.
     pub(super) fn fail(&mut self, error: Error) -> (Arc<Error>, Vec<QueuedWrite>) {
         let failure = self.failure.get_or_insert_with(|| Arc::new(error)).clone();
         (failure, std::mem::take(&mut self.queue))

@@ -1,3 +1,9 @@
+//! Tests of [`LogStore`], most of them on a disk in memory and with a paused clock.
+//!
+//! `entry(term, index, content_bytes)` builds an entry, and `id(term, index)` its position.
+//! `Fault::Sync(n)` lets `n` syncs succeed, and fails the next one. The *floor* is the index up to which
+//! the log may be purged, and the *tail* has the newest entries in memory.
+
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
@@ -23,6 +29,8 @@ pub(super) fn entry(term: u64, index: u64, bytes: usize) -> LogEntry {
     LogEntry { position: id(term, index), kind: EntryKind::Normal, content: content.into() }
 }
 
+/// Returns limits of 1 MiB for the queue and the cache. With `tail_bytes` 0, durable entries are read
+/// from the file.
 pub(super) fn small(tail_bytes: usize) -> Config {
     Config { tail_bytes, unsynced_bytes_max: 1 << 20, cache_bytes: 1 << 20 }
 }
@@ -35,6 +43,7 @@ fn open(disk: &MemoryDisk) -> LogStore {
     open_with(disk, Config::default())
 }
 
+/// Queues an append. The receiver gets the result when the entries are durable.
 async fn append(log: &LogStore, entries: Vec<LogEntry>) -> oneshot::Receiver<io::Result<()>> {
     let (sender, receiver) = oneshot::channel();
     // Some tests wait only for the last append.
@@ -43,10 +52,12 @@ async fn append(log: &LogStore, entries: Vec<LogEntry>) -> oneshot::Receiver<io:
     receiver
 }
 
+/// The first `await` queues the append, and the second waits until it is durable.
 async fn append_and_wait(log: &LogStore, entries: Vec<LogEntry>) {
     append(log, entries).await.await.unwrap().unwrap();
 }
 
+/// Returns the number of transactions that the log thread has written.
 fn commits(log: &LogStore) -> u64 {
     log.stats().commits.load(Ordering::Relaxed)
 }
@@ -79,6 +90,8 @@ async fn queued_writes_share_a_transaction_and_complete_in_order() {
     assert_eq!(log.stats().entries.load(Ordering::Relaxed), 5);
 }
 
+/// The file keeps the newest entries in a separate table until they fill a page. After each append, this
+/// reads the log in two parts, split at every index.
 #[tokio::test(start_paused = true)]
 async fn small_entries_are_read_from_the_file_before_and_after_they_fill_a_page() {
     let disk = MemoryDisk::new();
@@ -107,6 +120,7 @@ async fn committed_position_is_saved_with_the_next_write_or_the_close() {
     assert_eq!(commits(&log), 1);
     append_and_wait(&log, vec![entry(1, 2, 10)]).await;
     assert_eq!(commits(&log), 2);
+    // The closure decides the fate of each write that was not synced. 0 drops it.
     disk.lose_power(&mut |_| 0);
     let log = open(&disk);
     assert_eq!(log.committed(), Some(id(1, 0)));
@@ -142,6 +156,7 @@ async fn failed_sync_fails_all_later_calls() {
 async fn a_vote_is_committed_in_two_phases_and_an_append_in_one() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
+    // The append succeeds, so it needs only one sync.
     disk.arm(Some(Fault::Sync(1)));
     append_and_wait(&log, vec![entry(1, 0, 10)]).await;
     // The first sync of this write succeeds, and the second one fails.
@@ -152,6 +167,7 @@ async fn a_vote_is_committed_in_two_phases_and_an_append_in_one() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_vote_for_another_term_or_node_needs_two_syncs() {
+    // openraft saves the same vote again, as committed, when its candidate has won.
     let won = Vote { is_committed: true, ..vote(1) };
     for (next, syncs) in [(won, 1), (Vote { term: 2, ..won }, 2), (Vote { node: 2, ..won }, 2)] {
         let disk = MemoryDisk::new();
@@ -216,6 +232,7 @@ async fn appends_with_a_gap_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn appends_wait_while_the_disk_is_behind() {
     let log = open_with(&MemoryDisk::new(), small(0));
+    // These 2 MiB exceed the limit of the queue.
     log.append(vec![entry(1, 0, 2 << 20)], drop).await.unwrap();
     let mut second = pin!(log.append(vec![entry(1, 1, 10)], drop));
     assert!(second.as_mut().now_or_never().is_none());
@@ -228,8 +245,10 @@ async fn appends_wait_while_the_disk_is_behind() {
 async fn nothing_above_the_floor_is_purged() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
+    // The term rises with every fourth entry.
     let entries = (0..10).map(|index| entry(index / 4, index, 10)).collect();
     append_and_wait(&log, entries).await;
+    // Without a floor, the purge waits. It then proceeds as far as the floor rises.
     log.purge(id(1, 7)).await.unwrap();
     assert_eq!(log.bounds().purged, None);
     log.set_purge_floor(3).await.unwrap();
@@ -254,7 +273,7 @@ async fn nothing_above_the_floor_is_purged() {
     assert_eq!(bounds.purged, Some(id(5, 40)));
 }
 
-/// Writes several times as much as the file may hold in the end.
+/// Writes 60 MiB in total. In the end, the file must be smaller than 20 MiB.
 #[tokio::test(start_paused = true)]
 async fn purge_frees_space_in_the_file() {
     let disk = MemoryDisk::new();
@@ -284,10 +303,12 @@ async fn durable_entries_leave_the_tail_above_its_limit() {
 async fn pieces_are_limited_but_never_empty() {
     for tail_bytes in [0, 64 << 20] {
         let log = open_with(&MemoryDisk::new(), small(tail_bytes));
+        // A piece has at most 1 MiB, unless its first entry is larger.
         let sizes = [2 << 20, 10, 600_000, 600_000, 10];
         for (index, bytes) in (0..).zip(sizes) {
             append_and_wait(&log, vec![entry(1, index, bytes)]).await;
         }
+        // Returns the number of entries in the first piece of a range.
         let piece = async |range| log.read_piece(range).await.unwrap().len();
         assert_eq!(piece(0..5).await, 1);
         assert_eq!(piece(1..5).await, 2);
@@ -320,6 +341,7 @@ async fn purge_during_a_stream_is_an_error() {
 #[tokio::test(start_paused = true)]
 async fn replay_covers_entries_between_applied_and_committed() {
     let log = open(&MemoryDisk::new());
+    // The argument is the index of the last applied entry.
     assert_eq!(log.replay_range(None).unwrap(), 0..0);
     let entries = (0..10).map(|index| entry(1, index, 10)).collect();
     append_and_wait(&log, entries).await;
@@ -334,6 +356,7 @@ async fn replay_covers_entries_between_applied_and_committed() {
     assert!(matches!(error, Error::Gap { needed: 5, first: 6 }), "{error}");
 }
 
+/// A frame is a run of entries that the file stores as one value.
 #[tokio::test(start_paused = true)]
 async fn a_truncation_inside_a_frame_keeps_what_is_before() {
     let disk = MemoryDisk::new();
@@ -414,19 +437,22 @@ async fn concurrent_reads_see_one_consistent_log() {
         }
     };
     let writes = async {
+        // Each round appends 40 entries in a new term. Every third round truncates all but five of them, and
+        // every fiftieth purges all but the last 59 of the earlier entries.
         for round in 1..=300 {
             let end = log.bounds().end;
             let entries = (end..end + 40).map(|index| entry(round, index, 100));
             append(&log, entries.collect()).await;
             if round % 3 == 0 {
-                let keep = log.read(end + 4..end + 5).await.unwrap();
-                log.truncate_after(Some(keep[0].position)).unwrap();
+                let last_kept = log.read(end + 4..end + 5).await.unwrap();
+                log.truncate_after(Some(last_kept[0].position)).unwrap();
             }
             if round % 50 == 0 {
-                let upto = log.read(end - 60..end - 59).await.unwrap();
+                let last_purged = log.read(end - 60..end - 59).await.unwrap();
                 log.set_purge_floor(end).await.unwrap();
-                log.purge(upto[0].position).await.unwrap();
+                log.purge(last_purged[0].position).await.unwrap();
             }
+            // Leave the last writes in the queue, so that the reader sees entries in memory and in the file.
             let earlier = log.newest_sequence().saturating_sub(3);
             log.wait_durable(earlier).await.unwrap();
         }

@@ -1,4 +1,5 @@
-//! The log thread. It writes the queue in one transaction after the other.
+//! The log thread, the only writer of `raft.redb`. It takes all writes that `LogStore` has queued, commits
+//! them in one transaction, tells their callers, and repeats.
 
 use std::fmt;
 use std::io;
@@ -30,7 +31,7 @@ pub struct LogStats {
 /// Statistics of one transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct Commit {
-    /// Time from the begin of the transaction to the end of its fsync.
+    /// Time from the start of the transaction to the end of its fsync.
     pub took: Duration,
     /// Appended entries.
     pub entries: u64,
@@ -58,7 +59,9 @@ pub(super) fn start(
 
 struct LogWriter {
     driver: Driver,
+    /// `None` if the file was already closed when the thread started.
     database: Option<Arc<Database>>,
+    /// A second file, which records how far the log has been acknowledged.
     end_marker: EndMarker,
     observer: Option<Arc<dyn CommitObserver>>,
     guard: FailOnExit,
@@ -81,6 +84,7 @@ impl Drop for FailOnExit {
 }
 
 impl LogWriter {
+    /// Commits batches until one fails, or until the log is closing and its queue is empty.
     async fn run(self) {
         let shared = self.guard.shared.clone();
         let Some(database) = self.database.as_ref() else { return };
@@ -91,6 +95,7 @@ impl LogWriter {
             };
             match batch {
                 Some(batch) => {
+                    // In a simulation, this takes the time of a sync.
                     self.driver.before_sync().await;
                     match self.commit(database, &batch) {
                         Ok(()) => shared.complete(batch),
@@ -130,7 +135,9 @@ fn entry_count(queued: &QueuedWrite) -> u64 {
 }
 
 impl LogShared {
+    /// Publishes that a batch is durable, and calls the callbacks of its writes.
     fn complete(&self, batch: WriteBatch) {
+        // Each write has a sequence number. `durable` is the number of the last write that is on disk.
         let earlier = self.progress.borrow().durable;
         debug_assert!(
             batch.writes.iter().zip(earlier + 1..).all(|(queued, next)| queued.sequence == next),

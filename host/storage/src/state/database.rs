@@ -2,6 +2,12 @@
 //!
 //! Each value is preceded by its checksum, 8 bytes in little-endian order. A reader that finds
 //! damage reports it to the store, which then stops writing.
+//!
+//! A *framed* value is a value with its checksum, as it is stored.
+//!
+//! Such a checksum cannot show that a whole key is missing. So the header has a *summary* of the file: the number of
+//! keys, their size with the values, and the sum of all checksums. The *scrub*, a slow background scan, computes the
+//! summary anew, and compares the two.
 
 use std::fmt;
 use std::ops::Bound;
@@ -62,7 +68,9 @@ impl fmt::Display for StateFileError {
 }
 
 /// Calls redb. A panic means that the file is damaged.
-fn guarded<T>(work: impl FnOnce() -> Result<T, StateFileError>) -> Result<T, StateFileError> {
+fn panic_as_damage<T>(
+    work: impl FnOnce() -> Result<T, StateFileError>,
+) -> Result<T, StateFileError> {
     catch_panic(work).unwrap_or_else(|panic| Err(StateFileError::Damaged(panic)))
 }
 
@@ -71,7 +79,7 @@ pub(super) fn summary(key: &[u8], value: &[u8]) -> PairSummary {
     PairSummary { checksum: checksum(key, value), bytes }
 }
 
-/// Splits a stored value into its checksum and the value, and checks them.
+/// Checks the checksum of a stored value. Returns the summary of the pair, and the value without its checksum.
 fn unframe<'a>(key: &[u8], framed: &'a [u8]) -> Result<(PairSummary, &'a [u8]), StateFileError> {
     if let Some((stored, value)) = framed.split_first_chunk::<CHECKSUM_BYTES>() {
         let found = summary(key, value);
@@ -83,7 +91,7 @@ fn unframe<'a>(key: &[u8], framed: &'a [u8]) -> Result<(PairSummary, &'a [u8]), 
     Err(StateFileError::Damaged(format!("the value under key \"{shown}\"")))
 }
 
-/// Reads and checks all keys and values.
+/// Reads and checks all keys and values, and returns their summary.
 fn summarise(data: &ReadOnlyTable<&[u8], &[u8]>) -> Result<ContentSummary, StateFileError> {
     let mut found = ContentSummary::default();
     for pair in data.iter()? {
@@ -97,8 +105,8 @@ fn summarise(data: &ReadOnlyTable<&[u8], &[u8]>) -> Result<ContentSummary, State
 #[derive(Debug)]
 pub(super) struct Database {
     file: Guarded<redb::Database>,
-    /// The store that gets reports of damage. None while the file is being built, and after another
-    /// file has replaced it.
+    /// The store that gets reports of damage. There is none while the file is being built, or after
+    /// an installed snapshot has replaced it.
     owner: Mutex<Weak<StateStoreShared>>,
     /// Must be the last field, so that it is dropped after the file is closed.
     closing: Closing,
@@ -124,7 +132,8 @@ impl Database {
     ) -> Result<Self, OpenError> {
         let backend = disk.open_database(name).map_err(|source| OpenError::Io { source })?;
         let check_integrity = check == OpenCheck::WholeFile;
-        let opened = guarded(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
+        let opened =
+            panic_as_damage(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
         let file = opened.map_err(|error| match error {
             StateFileError::Redb(error) if !is_damage(&error) => match *error {
                 redb::Error::Io(source) => OpenError::Io { source },
@@ -137,13 +146,13 @@ impl Database {
         Ok(Self { file, owner: Mutex::default(), closing })
     }
 
-    /// Calls redb, and reports damage to the store.
+    /// Calls redb, and reports damage to the store. `doing` names the action in the error.
     fn guarded<T>(
         &self,
         doing: &str,
         work: impl FnOnce() -> Result<T, StateFileError>,
     ) -> Result<T, Fault> {
-        guarded(work).map_err(|error| {
+        panic_as_damage(work).map_err(|error| {
             let fault = Fault::new(format!("{FILE}: {doing}: {error}"));
             if error.is_damage() {
                 self.report_damage(&fault);
@@ -153,8 +162,9 @@ impl Database {
     }
 
     fn report_damage(&self, damage: &Fault) {
-        // Keep the lock during the report. So an install of a snapshot, which takes the lock too,
-        // sees that the store has failed.
+        // Keep the lock during the report, because a snapshot may be replacing this file. The install first takes the
+        // lock to remove the owner, and then checks if the store has failed. If this report comes first, the install
+        // sees the failure, and stops. If it comes second, it finds no owner, and cannot fail a store with a new file.
         let owner = self.owner.lock();
         if let Some(owner) = owner.upgrade() {
             owner.report_damage(damage);
@@ -173,6 +183,7 @@ impl Database {
                 Ok(Some(value.to_vec()))
             };
             let (header, contents) = StateFileHeader::decode(field, || summarise(&data))?;
+            // `contents` is valid only if the file has this release's format. The caller refuses any other.
             if header.format == FORMAT && data.len()? != contents.keys {
                 let (found, keys) = (data.len()?, contents.keys);
                 let what = format!("it holds {found} keys instead of {keys}");
@@ -185,8 +196,8 @@ impl Database {
     }
 
     /// Writes the changes that `fill` makes, and `header`, in one durable transaction. `before`
-    /// summarises the file before the transaction. After an error the file is unchanged, and must
-    /// not be written again.
+    /// summarises the file before the transaction. `scrub` is updated for the keys that it has already passed.
+    /// Returns a view of the result. After an error the file is unchanged, and must not be written again.
     pub(super) fn write(
         self: &Arc<Self>,
         before: ContentSummary,
@@ -196,13 +207,14 @@ impl Database {
     ) -> Result<StateFileView, Fault> {
         self.guarded("write", || {
             let mut transaction = self.file.begin_write()?;
+            // Without this, redb would read the whole file at the start after a crash.
             transaction.set_quick_repair(true);
             let mut writer = Writer {
                 table: transaction.open_table(DATA)?,
                 contents: before,
                 scrub,
                 framed: Vec::new(),
-                empty: None,
+                known_empty: None,
             };
             fill(&mut writer)?;
             let contents = writer.contents;
@@ -229,9 +241,9 @@ pub(super) struct Writer<'t> {
     scrub: &'t mut ScrubProgress,
     /// Reused for each value.
     framed: Vec<u8>,
-    /// The range in which the last deletion found no key. A flush deletes hundreds of neighbouring
-    /// keys that were created and deleted since the last flush, such as cached responses.
-    empty: Option<EmptyRange>,
+    /// A range without keys, in which deletions need no search. A flush often deletes hundreds of neighbouring
+    /// keys that never reached the file, such as cached responses. The first of these deletions finds the range.
+    known_empty: Option<EmptyRange>,
 }
 
 impl Writer<'_> {
@@ -242,19 +254,19 @@ impl Writer<'_> {
         self.framed.extend_from_slice(value);
         let old = self.table.insert(key, self.framed.as_slice())?;
         let old = old.map(|old| Ok::<_, StateFileError>(unframe(key, old.value())?.0));
-        self.count(key, old.transpose()?, Some(new));
+        self.update_summaries(key, old.transpose()?, Some(new));
         Ok(())
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) -> Result<(), StateFileError> {
-        if self.empty.as_ref().is_some_and(|empty| empty.contains_key(key)) {
+        if self.known_empty.as_ref().is_some_and(|empty| empty.contains_key(key)) {
             return Ok(());
         }
         let old = self.table.remove(key)?;
         let old = old.map(|old| Ok::<_, StateFileError>(unframe(key, old.value())?.0));
         match old.transpose()? {
-            None => self.empty = Some(self.empty_range_after(key)?),
-            old => self.count(key, old, None),
+            None => self.known_empty = Some(self.empty_range_after(key)?),
+            old => self.update_summaries(key, old, None),
         }
         Ok(())
     }
@@ -266,7 +278,9 @@ impl Writer<'_> {
         Ok(EmptyRange { after: Some(key.to_vec()), before })
     }
 
-    fn count(&mut self, key: &[u8], old: Option<PairSummary>, new: Option<PairSummary>) {
+    /// Updates the summary of the file. A scrub that has already passed `key` has counted the old value, so its summary
+    /// is updated too.
+    fn update_summaries(&mut self, key: &[u8], old: Option<PairSummary>, new: Option<PairSummary>) {
         self.contents.replace(old, new);
         if self.scrub.covers(key) {
             self.scrub.contents.replace(old, new);
@@ -280,9 +294,11 @@ pub(super) struct StateFileView {
     source: Option<Source>,
     pub(super) header: StateFileHeader,
     pub(super) contents: ContentSummary,
+    /// Ranges in which earlier scans found no key.
     empty_ranges: EmptyRanges,
 }
 
+/// The data of a view, and the file that must stay open for it.
 struct Source {
     table: Guarded<ReadOnlyTable<&'static [u8], &'static [u8]>>,
     database: Arc<Database>,
@@ -340,7 +356,7 @@ impl StateFileView {
         fault
     }
 
-    /// Reports that a scan of the whole file found `found`, and not the expected contents.
+    /// Reports damage, because a scan of the whole file has `found` a different summary than the header has.
     pub(super) fn incomplete(&self, found: ContentSummary) -> Fault {
         let (found, keys) = (found.keys, self.contents.keys);
         self.damage(&format!("{found} keys read, not the {keys} it holds"))
@@ -379,15 +395,17 @@ impl StateFileView {
         self.empty_ranges.contains_range(start, end)
     }
 
-    /// Remembers that `[start, end)` is empty, together with the empty space around it.
+    /// Remembers that `[start, end)` is empty. The range is first widened to the nearest key on each side, so that it
+    /// also answers reads nearby.
     pub(super) fn remember_empty(&self, start: &[u8], end: Option<&[u8]>) -> Result<(), Fault> {
         if !self.empty_ranges.is_worth_searching() {
             return Ok(());
         }
         let Source { table, database } = self.source()?;
         let range = database.guarded("scan", || {
-            let mut before = table.range((Bound::Unbounded, Bound::Excluded(start)))?;
-            let after = before.next_back().transpose()?.map(|(key, _)| key.value().to_vec());
+            // The empty range lies `after` the previous key, and `before` the next one.
+            let mut earlier_keys = table.range((Bound::Unbounded, Bound::Excluded(start)))?;
+            let after = earlier_keys.next_back().transpose()?.map(|(key, _)| key.value().to_vec());
             let before = match end {
                 Some(end) => table.range(end..)?.next().transpose()?,
                 None => None,
@@ -398,7 +416,7 @@ impl StateFileView {
         Ok(())
     }
 
-    /// Visits all keys in order, and then checks that none was missing.
+    /// Visits all keys in order, to write a snapshot. Then checks that none was missing.
     pub(super) fn read_all(
         &self,
         visit: &mut dyn FnMut(&[u8], &Value) -> std::io::Result<()>,

@@ -13,9 +13,10 @@ use crate::{Identity, LogPosition};
 /// flush adds the size.
 pub const FORMAT: u32 = 1;
 
+/// A term and an index.
 const POSITION_BYTES: usize = 16;
 
-/// The membership of the cluster, in the encoding of consensus.
+/// Raft's membership of the cluster. The crate `quorate-raft` encodes it, and this crate only stores the bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     /// Position of the entry that set the membership.
@@ -51,7 +52,7 @@ pub(super) struct PairSummary {
 }
 
 impl ContentSummary {
-    /// Replaces the value `old` of a key with `new`.
+    /// Replaces the value `old` of a key with `new`. `None` means that the key does not exist.
     pub(super) fn replace(&mut self, old: Option<PairSummary>, new: Option<PairSummary>) {
         // The sums wrap only if the file is damaged. The comparison with the header finds that.
         if let Some(old) = old {
@@ -66,8 +67,8 @@ impl ContentSummary {
         }
     }
 
-    /// Returns a size that is enough for a file with these contents. redb merges a page only when it is less
-    /// than a third full.
+    /// Returns a size that is enough for a file with these contents. redb's pages may be only a third full, so this is
+    /// three times the size of the data.
     pub(super) fn file_bytes_bound(&self) -> u64 {
         /// Overhead of each key.
         const ENTRY_BYTES: u64 = 32;
@@ -91,8 +92,8 @@ impl StateFileHeader {
         Self { format: FORMAT, identity, progress: StateProgress::default(), installed: None }
     }
 
-    /// Returns the fields by name. An absent value is an empty field, so that a missing field is
-    /// always damage.
+    /// Returns the fields by name. A value that is `None` is written as an empty field. So every header has all fields,
+    /// and a missing field always means damage.
     pub(super) fn encode(&self, contents: ContentSummary) -> [(&'static str, Vec<u8>); 6] {
         let identity = [
             &self.identity.cluster[..],
@@ -112,8 +113,10 @@ impl StateFileHeader {
         ]
     }
 
-    /// Decodes the fields that `field` returns by name. Of a file in another format, reads only the
-    /// format. `summarise` reads all data, and is called only if the header lacks their size.
+    /// Decodes the fields that `field` returns by name. If the file has a different format, only `format` is valid in
+    /// the result.
+    ///
+    /// A header of release 0.1.0 lacks the size of the data. Only then is `summarise` called, which reads all data.
     pub(super) fn decode(
         field: impl Fn(&str) -> Result<Option<Vec<u8>>, StateFileError>,
         summarise: impl FnOnce() -> Result<ContentSummary, StateFileError>,
@@ -148,6 +151,7 @@ impl StateFileHeader {
         };
         let contents = required("contents")?;
         if contents.len() == 16 {
+            // Release 0.1.0 wrote only `keys` and `sum`, with 8 bytes each. Compute `bytes`, and check these two.
             let found = summarise()?;
             if contents != [found.keys, found.sum].map(u64::to_le_bytes).concat() {
                 let what = "its keys and values do not match its header".to_owned();

@@ -1,6 +1,8 @@
 //! The memtable: changes of the state that are not in the file yet.
 //!
-//! A key keeps old values for the views that can still see them.
+//! The writes of each applied log entry are one *commit*, and commits are numbered. A *view* reads the
+//! state as of one commit, whose number is `at` in this file. A key keeps old values for the views that
+//! can still see them.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,8 +17,8 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 /// Approximate overhead of an old version of a value.
 const VERSION_OVERHEAD_BYTES: isize = 40;
 
-/// Most keys fit into the tree node itself. That makes lookups faster: each compares about thirty
-/// keys.
+/// A key of up to 32 bytes is stored in the tree node itself. A lookup compares about thirty keys, and so saves as many
+/// reads through a pointer.
 type Key = SmallVec<[u8; 32]>;
 
 /// A new value, or `None` for a tombstone.
@@ -38,6 +40,7 @@ struct Versions {
 }
 
 impl Versions {
+    /// Returns the newest write up to the commit `at`.
     fn at(&self, at: u64) -> Option<&Write> {
         if self.newest.at <= at {
             return Some(&self.newest.write);
@@ -56,8 +59,10 @@ impl Memtable {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the writes of commit `at`, the newest one. `is_seen` returns true if a view sees the
-    /// given version; other old versions are dropped. Returns the change of the size in bytes.
+    /// Adds the writes of commit `at`, the newest one. Returns the change of the size in bytes.
+    ///
+    /// A write may replace an older version of its key. `is_seen` gets the commit of that version, and tells if a view
+    /// still reads it. If not, the version is dropped.
     pub(super) fn write(
         &self,
         at: u64,
@@ -89,6 +94,7 @@ impl Memtable {
         gained
     }
 
+    /// Returns the number of keys, including tombstones.
     pub(super) fn keys(&self) -> usize {
         self.map().len()
     }
@@ -101,7 +107,7 @@ impl Memtable {
     /// Returns true if there is a write in `[start, end)`, in any version.
     pub(super) fn touches(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         let map = self.map();
-        // A search compares about thirty keys, so try the last key first.
+        // If even the last key is before `start`, one comparison saves the search.
         if map.last_key_value().is_none_or(|(last, _)| last.as_slice() < start) {
             return false;
         }
@@ -127,7 +133,7 @@ fn bytes_of(write: &Write) -> isize {
 const PAGE_KEYS_FIRST: usize = 16;
 const PAGE_KEYS_MAX: usize = 256;
 
-/// Reads a range of keys as of one version. It copies a page at a time, so that the lock is not
+/// Reads a range of keys as of one commit. It copies a page at a time, so that the lock is not
 /// held while a scan visits the keys.
 pub(super) struct MemtableRange<'a> {
     memtable: &'a Memtable,
@@ -135,7 +141,9 @@ pub(super) struct MemtableRange<'a> {
     order: Order,
     start: Bound<Vec<u8>>,
     end: Bound<Vec<u8>>,
+    /// The copied writes that have not been returned yet.
     page: std::vec::IntoIter<(Vec<u8>, Write)>,
+    /// Number of keys for the next page.
     page_keys: usize,
     exhausted: bool,
 }
@@ -173,28 +181,30 @@ impl<'a> MemtableRange<'a> {
         }
     }
 
+    /// Copies the next page, and moves the bound past it.
     fn turn_page(&mut self) {
         let map = self.memtable.map();
         let bounds = (as_slice(&self.start), as_slice(&self.end));
         let range = map.range::<[u8], _>(bounds);
         let mut page = Vec::new();
-        let mut last = None;
+        // The last key of a full page. Stays `None` if the range ends earlier.
+        let mut resume_after = None;
         let mut visited = 0;
-        let mut take = |(key, versions): (&Key, &Versions)| {
+        let mut visit = |(key, versions): (&Key, &Versions)| {
             visited += 1;
             if let Some(write) = versions.at(self.at) {
                 page.push((key.to_vec(), write.clone()));
             }
             if visited == self.page_keys {
-                last = Some(key.to_vec());
+                resume_after = Some(key.to_vec());
             }
         };
         match self.order {
-            Order::Ascending => range.take(self.page_keys).for_each(&mut take),
-            Order::Descending => range.rev().take(self.page_keys).for_each(&mut take),
+            Order::Ascending => range.take(self.page_keys).for_each(&mut visit),
+            Order::Descending => range.rev().take(self.page_keys).for_each(&mut visit),
         }
         drop(map);
-        match (last, self.order) {
+        match (resume_after, self.order) {
             (None, _) => self.exhausted = true,
             (Some(last), Order::Ascending) => self.start = Bound::Excluded(last),
             (Some(last), Order::Descending) => self.end = Bound::Excluded(last),

@@ -1,4 +1,4 @@
-//! Opens `state.redb`.
+//! Opens `state.redb` when the state store starts, and checks that it belongs to this node.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::{Identity, marker_file};
 pub(super) enum OpenCheck {
     /// Reads the whole file. Finds all damage, but takes as long as the disk needs.
     WholeFile,
-    /// Checks values only when they are read. The scrub finds other damage later.
+    /// Checks values only when they are read. The scrub, a slow background scan, finds other damage later.
     Trusting,
 }
 
@@ -50,8 +50,8 @@ impl OpenError {
     }
 }
 
-/// Marks the file as damaged. Without this marker, a later process might use the file: if a write
-/// changes the damaged page, redb gives it a new and correct checksum.
+/// A file whose existence says that `state.redb` is damaged. Without it, a later process might not notice the damage:
+/// if a write changes the damaged page, redb gives that page a new and correct checksum.
 const DAMAGED_FILE: &str = "state.damaged";
 
 /// Writes the marker that the file is damaged. Returns when it is durable.
@@ -59,9 +59,10 @@ pub(super) fn note_damage(disk: &dyn Disk, damage: &Fault) -> io::Result<()> {
     marker_file::write(disk, DAMAGED_FILE, &damage.message)
 }
 
-/// Opens the file, or creates it. Reads the whole file only if an earlier process found damage: a
-/// large file would delay each start by minutes. A new file is renamed when it is complete, so that
-/// an empty `state.redb` is always damage.
+/// Opens the file, or creates it. The result is the *base*: the view of the file below the memtables.
+///
+/// The whole file is read only if an earlier process found damage, because a large file would delay each start by
+/// minutes.
 pub(super) fn open_base(
     disk: &dyn Disk,
     expected: Identity,
@@ -70,6 +71,8 @@ pub(super) fn open_base(
     let from_io = |source| OpenError::Io { source };
     let damaged = |fault: Fault| OpenError::damaged(fault.message);
     if !disk.exists(FILE).map_err(from_io)? {
+        // Build the file under a temporary name. A crash then cannot leave an empty `state.redb`, so an empty
+        // file always means damage.
         let name = receive::new_file_name("fresh");
         let database = Database::open(disk, &name, OpenCheck::Trusting, options.cache_bytes)?;
         let header = StateFileHeader::new(expected);
@@ -88,6 +91,7 @@ pub(super) fn open_base(
         return Err(OpenError::Format { found });
     }
     let found = base.header.identity;
+    // A file with a cluster id of zeros belongs to no cluster yet.
     let same_cluster = found.cluster == [0; 16] || found.cluster == expected.cluster;
     if !same_cluster || found.node != expected.node || found.incarnation != expected.incarnation {
         return Err(OpenError::Identity { found, expected });
@@ -100,8 +104,8 @@ pub(super) fn open_base(
     Ok(base)
 }
 
-/// Reads all values again after an earlier process `found` damage. Its memory may have been wrong,
-/// and not the file.
+/// Reads all values again, after an earlier process has reported damage with the message `found`. The fault may have
+/// been in the RAM of that process, and not in the file.
 fn confirm_sound(base: &StateFileView, found: &str) -> Result<(), OpenError> {
     let read = base.read_all(&mut |_, _| Ok(()));
     read.map_err(|_| {
@@ -112,7 +116,7 @@ fn confirm_sound(base: &StateFileView, found: &str) -> Result<(), OpenError> {
     })
 }
 
-/// Removes files of transfers and trials that an earlier process did not complete.
+/// Removes the temporary files of snapshot transfers and dry runs that an earlier process did not complete.
 pub(super) fn remove_leftovers(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
     let left = names.iter().filter(|name| receive::is_temporary(name) || snapshot::is_spool(name));

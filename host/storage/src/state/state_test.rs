@@ -1,4 +1,9 @@
 //! Tests of memtables, flushes and views.
+//!
+//! The helpers are in `fixture.rs`. `simulate` runs a test with a paused clock. `at(index)` is the position
+//! of a log entry. With the options `on_request()`, which `open` uses, the store does not flush by age or
+//! size. A `GateLog` stands in for the Raft log: the test sets the numbers of its newest write and of its
+//! last durable write.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -27,6 +32,7 @@ enum Step {
     LosePower,
 }
 
+/// Keys are short and use only the bytes 0 to 2, so that writes often hit the same key.
 fn writes() -> impl Strategy<Value = Writes> {
     let key = prop::collection::vec(0u8..3, 0..4);
     let value = prop::option::weighted(0.7, prop::collection::vec(any::<u8>(), 0..40));
@@ -66,11 +72,13 @@ fn check(view: &dyn StateView, model: &Model) {
     }
 }
 
+/// Runs the steps on a store and on a model, an ordinary map, and compares them after each step.
 async fn run(steps: Vec<Step>) {
     let disk = MemoryDisk::new();
     let mut store = open(&disk).unwrap();
-    // The open views with their models, and the model after each entry.
+    // The open views, each with the model at the time when it was opened.
     let mut kept: Vec<(Arc<dyn StateView>, Model)> = Vec::new();
+    // `history[index]` is the model after the entry at this index. Entries begin at 1.
     let mut history = vec![Model::new()];
     let mut flushed = None;
     for step in steps {
@@ -93,6 +101,7 @@ async fn run(steps: Vec<Step>) {
                 }
                 store.close().await;
                 if matches!(step, Step::LosePower) {
+                    // The closure decides the fate of each write that was not synced. 0 drops it.
                     disk.lose_power(&mut |_| 0);
                 }
                 store = open(&disk).unwrap();
@@ -182,6 +191,7 @@ fn flush_waits_until_the_log_is_durable() {
             () = store.shared.driver.sleep(Duration::from_secs(60)) => None,
         };
         assert_eq!(early, None);
+        // The flush has asked the log once, and still waits for it.
         assert_eq!(*log.waits.borrow(), 1);
         assert_eq!(store.durable_applied(), None);
         assert_eq!(disk.contents("state.redb"), before);
@@ -246,6 +256,7 @@ fn wait_for_capacity_blocks_at_the_limit_and_commits_do_not() {
         assert!(store.is_at_capacity());
         let mut waiting = pin!(store.wait_for_capacity());
         let flush = store.flush_memtable();
+        // The flush waits for the log, so there is no capacity until the log is durable.
         let release = async {
             let early = tokio::select! {
                 room = &mut waiting => Some(room),
@@ -268,15 +279,18 @@ fn old_versions_are_kept_only_for_views() {
         let store = open(&MemoryDisk::new()).unwrap();
         let value = "v".repeat(1000);
         store.commit(at(1), put(&[("k", &value)]), None);
-        let once = store.unflushed_bytes();
+        let one_version_bytes = store.unflushed_bytes();
         store.commit(at(2), put(&[("k", &value)]), None);
-        assert_eq!(store.unflushed_bytes(), once);
+        assert_eq!(store.unflushed_bytes(), one_version_bytes);
         let view = store.view();
         for index in 3..50 {
             store.commit(at(index), put(&[("k", "new")]), None);
         }
-        assert!(store.unflushed_bytes() > once);
-        assert!(store.unflushed_bytes() < 2 * once, "one old version, not one of each commit");
+        assert!(store.unflushed_bytes() > one_version_bytes);
+        assert!(
+            store.unflushed_bytes() < 2 * one_version_bytes,
+            "one old version, not one of each commit"
+        );
         assert_eq!(value_of(&*view, "k"), Some(value));
         drop(view);
         store.commit(at(50), BTreeMap::from([(b"k".to_vec(), None)]), None);
@@ -333,6 +347,7 @@ fn file_of_another_directory_or_cluster_is_refused() {
             let driver = Driver::simulation(1, 0);
             StateStore::open(disk, driver, GateLog::new(), identity, on_request())
         };
+        // A file without a cluster id takes the one with which it is opened next.
         let fresh = Identity { cluster: [0; 16], ..IDENTITY };
         open_as(fresh).unwrap().close().await;
         let store = open_as(IDENTITY).unwrap();
@@ -411,6 +426,7 @@ fn a_newer_format_is_refused() {
     });
 }
 
+/// The scrub reads the whole file slowly, and compares the sum of what it has read with the file header.
 #[test]
 fn scrub_accounts_for_concurrent_flushes() {
     simulate(async {
@@ -423,7 +439,8 @@ fn scrub_accounts_for_concurrent_flushes() {
         store.flush_memtable().await.unwrap();
         let flushes = async {
             for index in 2..7u64 {
-                // Write keys before, at and after the position of the scrub.
+                // Write keys all over the file, so that some are before the scrub's position and some after it.
+                // The step differs in each round. Even keys get a value, and odd ones are deleted.
                 let keys = (0..3000).step_by(37 + index as usize);
                 let write = |key: usize| {
                     let value = key.is_multiple_of(2).then(|| Arc::from(index.to_be_bytes()));
@@ -437,8 +454,8 @@ fn scrub_accounts_for_concurrent_flushes() {
             }
         };
         let began = store.shared.driver.now();
-        let (scrub_progress, ()) = tokio::join!(store.scrub(), flushes);
-        assert_eq!(scrub_progress, Ok(()));
+        let (scrubbed, ()) = tokio::join!(store.scrub(), flushes);
+        assert_eq!(scrubbed, Ok(()));
         // The scrub takes long enough for the flushes to happen in between.
         assert!(store.shared.driver.now() - began >= Duration::from_millis(600));
         assert_eq!(store.scrub().await, Ok(()));
@@ -472,7 +489,8 @@ fn panic_of_the_flush_thread_fails_the_store() {
     });
 }
 
-/// redb doubles the length of its file, and the new half has no space on the disk.
+/// redb grows its file by doubling the length. The new half is a hole, which has no space on the disk yet.
+/// So it must not count as space that flushes can reuse.
 #[test]
 fn holes_in_the_file_are_not_reusable() {
     simulate(async {
@@ -509,6 +527,7 @@ fn allocated(disk: &MemoryDisk) -> u64 {
 
 #[test]
 fn need_of_a_flush_covers_what_it_writes() {
+    // Write a value of `bytes` at every `step`th key. The suffix "+" makes a new key beside the old one.
     for (step, suffix, bytes) in [(1, "+", 4), (7, "+", 4), (3, "", 2100), (40, "+", 70_000)] {
         simulate(async {
             let disk = MemoryDisk::new();
@@ -528,6 +547,7 @@ fn small_scattered_writes_stay_within_the_budget_for_the_disk() {
     simulate(async {
         let disk = MemoryDisk::new();
         let store = store_with_full_pages(&disk).await;
+        // A single flush of these writes would copy all 2,000 pages, and not fit into the free 2 MiB.
         disk.limit_bytes(Some(allocated(&disk) + (2 << 20)));
         store.set_disk_budget(512 << 10);
         for key in 0..2000 {
@@ -543,6 +563,7 @@ fn compaction_gives_the_space_of_deleted_data_back() {
     simulate(async {
         let disk = MemoryDisk::new();
         let store = store_with_full_pages(&disk).await;
+        // Keep only every twentieth key.
         let deleted = (0..2000).filter(|key| key % 20 != 19);
         store.commit(
             at(2),
@@ -560,6 +581,7 @@ fn compaction_gives_the_space_of_deleted_data_back() {
         assert_eq!((contents(&*store.view()), store.applied()), (expected, Some(at(2))));
         store.close().await;
 
+        // Compaction must refuse a file with damaged values. All values consist of sevens.
         disk.damage(FILE, |bytes| {
             let value = bytes.windows(3000).position(|window| window == [7; 3000]).unwrap();
             bytes[value..].iter_mut().filter(|byte| **byte == 7).for_each(|byte| *byte = 6);

@@ -1,4 +1,10 @@
 //! Views of the state. They do not change while entries are applied or flushed.
+//!
+//! A scan merges the memtables and the file. A deleted key stays in a memtable as a *tombstone*. A scan that
+//! passes a long run of tombstones records its range, so that later scans can jump over it. A `Write` is a
+//! value, or `None` for a tombstone.
+//!
+//! A *commit* is the write of one entry to the memtable, and a *version* is its number.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,8 +24,11 @@ pub(super) struct StoreLayers {
     pub(super) memtable: Arc<Memtable>,
     /// The memtable that is being flushed.
     pub(super) immutable: Option<Arc<Memtable>>,
+    /// The file as of the last flush.
     pub(super) base: Arc<StateFileView>,
+    /// A cache of ranges in which all keys are deleted.
     pub(super) tombstone_ranges: Arc<TombstoneRanges>,
+    /// A cache with which `core` avoids searching for idempotency keys that do not exist.
     pub(super) key_filters: Arc<KeyFilters>,
 }
 
@@ -45,7 +54,7 @@ impl StoreLayers {
 
 /// The state after an applied entry.
 ///
-/// The view keeps old values in memory and old pages in the file, so do not hold it for long.
+/// The view keeps old values in memory and old pages in the file, so hold it only briefly.
 #[derive(Debug)]
 pub struct AppliedView {
     pub(super) shared: Arc<StateStoreShared>,
@@ -98,7 +107,7 @@ impl StateView for AppliedView {
         }
         let mut rest =
             RestOfScan { start: start.to_vec(), end: end.map(<[u8]>::to_vec), order, last: None };
-        while self.scan_to_tombstones(&mut rest, visit)? {}
+        while self.scan_until_jump(&mut rest, visit)? {}
         Ok(())
     }
 
@@ -108,30 +117,35 @@ impl StateView for AppliedView {
 }
 
 impl AppliedView {
-    /// Scans until it can skip a range of tombstones. Returns false if the scan is complete.
-    fn scan_to_tombstones(
+    /// Visits the keys of `rest`, and records the long runs of tombstones that it passes.
+    ///
+    /// A [`Merge`] cannot jump. So if the scan runs into a known range of tombstones, this moves `rest` past the
+    /// range, and returns true: the caller must call it again. Returns false if the scan is complete.
+    fn scan_until_jump(
         &self,
         rest: &mut RestOfScan,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<bool, Fault> {
-        let known = &self.layers.tombstone_ranges;
-        if let Some(to) = known.skip_from(self.version, rest.next(), rest.order) {
+        let known_ranges = &self.layers.tombstone_ranges;
+        if let Some(to) = known_ranges.skip_from(self.version, rest.next_bound(), rest.order) {
             rest.skip_to(to);
         }
         if rest.is_empty() {
             return Ok(false);
         }
         let mut merge = Merge::new(self, &rest.start, rest.end.as_deref(), rest.order)?;
+        // Number of tombstones in a row.
         let mut tombstones = 0;
         while let Some((key, write)) = merge.next()? {
             let Some(value) = write else {
                 tombstones += 1;
+                // Once the run is long, check if it has led into a known range.
                 if tombstones == TOMBSTONES_MIN
-                    && let Some(to) = known.skip_from(self.version, Some(&key), rest.order)
+                    && let Some(to) = known_ranges.skip_from(self.version, Some(&key), rest.order)
                 {
                     // The known range grows by the tombstones that this scan has passed.
                     let (start, end) = rest.range_to(to.as_deref());
-                    known.add(self.version, start, end);
+                    known_ranges.add(self.version, start, end);
                     rest.skip_to(to);
                     return Ok(true);
                 }
@@ -139,7 +153,7 @@ impl AppliedView {
             };
             if tombstones >= TOMBSTONES_MIN {
                 let (start, end) = rest.range_before(&key);
-                known.add(self.version, start, end);
+                known_ranges.add(self.version, start, end);
             }
             tombstones = 0;
             if visit(&key, &value) == Visit::Stop {
@@ -148,7 +162,7 @@ impl AppliedView {
             rest.last = Some(key);
         }
         if tombstones >= TOMBSTONES_MIN {
-            known.add(self.version, rest.lower(), rest.upper());
+            known_ranges.add(self.version, rest.lower(), rest.upper());
         }
         Ok(false)
     }
@@ -159,7 +173,8 @@ struct RestOfScan {
     start: Vec<u8>,
     end: Option<Vec<u8>>,
     order: Order,
-    /// The last key that was visited. `start` and `end` do not follow it.
+    /// The last key that was visited since the last jump. `start` and `end` move only with a jump, so
+    /// `lower` and `upper` give the exact bounds.
     last: Option<Vec<u8>>,
 }
 
@@ -169,14 +184,15 @@ impl RestOfScan {
     }
 
     /// Returns the bound where the scan continues.
-    fn next(&self) -> Option<&[u8]> {
+    fn next_bound(&self) -> Option<&[u8]> {
         match self.order {
             Order::Ascending => Some(&self.start),
             Order::Descending => self.end.as_deref(),
         }
     }
 
-    /// Continues at the other end of a range of tombstones. That end may be beyond the scan.
+    /// Jumps over a range of tombstones, to its far end `to`. That may be beyond the end of the scan.
+    /// `None` means that the range reaches the end of all keys, so an ascending scan has nothing left.
     fn skip_to(&mut self, to: Option<Vec<u8>>) {
         self.last = None;
         match (self.order, to) {
@@ -186,7 +202,7 @@ impl RestOfScan {
         }
     }
 
-    /// Returns the range from the last visited key to the other end of a range of tombstones.
+    /// Returns the range between the last visited key and `to`, the far end of a range of tombstones.
     fn range_to(&self, to: Option<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
         let to = to.map(<[u8]>::to_vec);
         match self.order {
@@ -203,6 +219,7 @@ impl RestOfScan {
         }
     }
 
+    /// Returns the inclusive start of the unvisited keys.
     fn lower(&self) -> Vec<u8> {
         match (self.order, &self.last) {
             (Order::Ascending, Some(last)) => successor(last),
@@ -210,6 +227,7 @@ impl RestOfScan {
         }
     }
 
+    /// Returns the exclusive end of the unvisited keys.
     fn upper(&self) -> Option<Vec<u8>> {
         match (self.order, &self.last) {
             (Order::Descending, Some(last)) => Some(last.clone()),
@@ -230,12 +248,13 @@ struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    fn first(source: Source<'a>) -> Result<Self, Fault> {
+    fn new(source: Source<'a>) -> Result<Self, Fault> {
         let mut head = Self { source, next: None };
         head.advance()?;
         Ok(head)
     }
 
+    /// Returns the write in `next`, and replaces it with the following one.
     fn advance(&mut self) -> Result<Option<(Vec<u8>, Write)>, Fault> {
         let next = match &mut self.source {
             Source::Memtable(range) => range.next(),
@@ -268,11 +287,11 @@ impl<'a> Merge<'a> {
         for memtable in view.layers.memtables().filter(|memtable| memtable.touches(start, end)) {
             let (start, end) = (bounds.0.map(<[u8]>::to_vec), bounds.1.map(<[u8]>::to_vec));
             let range = MemtableRange::new(memtable, view.version, order, start, end);
-            heads.push(Head::first(Source::Memtable(range))?);
+            heads.push(Head::new(Source::Memtable(range))?);
         }
         let base = &view.layers.base;
         if !base.is_known_empty(start, end) {
-            let head = Head::first(Source::File(base.range(bounds.0, bounds.1, order)?))?;
+            let head = Head::new(Source::File(base.range(bounds.0, bounds.1, order)?))?;
             if head.next.is_none() {
                 base.remember_empty(start, end)?;
             }
@@ -282,11 +301,10 @@ impl<'a> Merge<'a> {
     }
 
     fn next(&mut self) -> Result<Option<(Vec<u8>, Write)>, Fault> {
-        let Some(first) = self.first() else { return Ok(None) };
-        let Some((key, write)) = self.heads[first].advance()? else { return Ok(None) };
-        // Skip the key in older sources. Newer ones do not have it, or `first` would be one of
-        // them.
-        for older in &mut self.heads[first + 1..] {
+        let Some(leading) = self.leading_head() else { return Ok(None) };
+        let Some((key, write)) = self.heads[leading].advance()? else { return Ok(None) };
+        // Skip the key in older sources. Newer ones do not have it, or one of them would lead.
+        for older in &mut self.heads[leading + 1..] {
             if older.key() == Some(&key) {
                 older.advance()?;
             }
@@ -294,14 +312,14 @@ impl<'a> Merge<'a> {
         Ok(Some((key, write)))
     }
 
-    /// Returns the newest of the sources whose next key comes first.
-    fn first(&self) -> Option<usize> {
+    /// Returns the position of the head whose key comes first in the scan. Of several with that key, the newest wins.
+    fn leading_head(&self) -> Option<usize> {
         let mut first: Option<(usize, &[u8])> = None;
         for (position, head) in self.heads.iter().enumerate() {
             let Some(key) = head.key() else { continue };
-            let comes_first = first.is_none_or(|(_, least)| match self.order {
-                Order::Ascending => key < least,
-                Order::Descending => key > least,
+            let comes_first = first.is_none_or(|(_, first_key)| match self.order {
+                Order::Ascending => key < first_key,
+                Order::Descending => key > first_key,
             });
             if comes_first {
                 first = Some((position, key));
@@ -311,7 +329,7 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// The state as of a flush. Do not hold it for long, because the file grows meanwhile.
+/// The state as of a flush. Hold it only briefly, because the file grows meanwhile.
 #[derive(Debug)]
 pub struct FlushedView(pub(super) Arc<StateFileView>);
 

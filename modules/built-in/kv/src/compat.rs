@@ -2,6 +2,9 @@
 //!
 //! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
 //! has the same values, but keeps the watches in other collections.
+//!
+//! A migration runs in steps, each of which is a log entry. `up` converts the watches of 0.1.0, and
+//! `down` runs when an operator goes back to an older module.
 
 use quorate_guest::prelude::*;
 
@@ -10,10 +13,11 @@ use crate::{Kv, WATCHES};
 /// Is set if the module before this one was certainly that of 0.1.0.
 pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 
+// The collections of 0.1.0: the watches by key, the same by session, and their number in each session.
 const OLD_WATCHERS: Map<(String, SessionId), (), Raw> = Map::new("watchers");
 const OLD_WATCHES: Set<(SessionId, String)> = Set::new("watches");
 const OLD_COUNTS: Map<SessionId, u32> = Map::new("watch-counts");
-/// The keys of [`WATCHES`] that begin with `true`.
+/// A direct view of [`WATCHES`]. Its keys that begin with `true` list the watches by session.
 const BY_SESSION: Set<(bool, SessionId, String)> = Set::new("watches");
 
 /// Watches that one step converts.
@@ -57,8 +61,8 @@ pub(crate) fn up(cx: &mut Context<Kv>) -> Result<MigrationProgress> {
     Ok(MigrationProgress::More(Vec::new()))
 }
 
-/// A module does not learn which module follows it, so the argument names the release, by its
-/// number or its commit.
+/// Goes back to 0.1.0, for which the watches must be converted, or to 0.1.1. A module does not learn which module
+/// follows it, so the operator's `--argument` names the release, by its number or its commit.
 pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
     let is_converted = CONVERTED.get(cx)?.is_some();
     CONVERTED.remove(cx)?;
@@ -67,6 +71,7 @@ pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migr
     match step.argument {
         b"0.1.0" | b"ed451dc" => return convert_back(cx, step),
         b"0.1.1" | b"386b63d" => {}
+        // Without any watch, the two layouts are the same.
         b"" if BY_SESSION.prefix(cx, &true).next().is_none() => {}
         b"" if !is_converted => {
             log!(cx, Level::Warn, "the watches are kept for kv of 0.1.1; 0.1.0 ignores them");
@@ -76,7 +81,8 @@ pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migr
     Ok(MigrationProgress::Done)
 }
 
-/// Both layouts use the name `watches`, so all of today's keys go before the first old one comes.
+/// Writes the layout of 0.1.0, in two phases, because both layouts have a collection `watches`. The steps without a
+/// cursor empty it, by moving all watches to `OLD_WATCHERS`. The later steps fill the other old collections from there.
 fn convert_back(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
     if step.cursor.is_empty() {
         let watches = BY_SESSION.prefix(cx, &true).take(STEP_WATCHES);

@@ -15,8 +15,10 @@
 //!
 //! A watch ends with its session. The watching sessions get a request for every change, in order.
 //!
-//! Payloads have the same bytes as in the key-value example of zio-raft (see `wire.rs`), so its
-//! clients work with this module.
+//! Payloads have the same bytes as in the key-value example of zio-raft, a Raft library for Scala. So its
+//! clients work with this module (see `wire.rs`). `compat.rs` migrates the data of older releases.
+//!
+//! `x-returns` tells generated clients which variant of the response or answer to expect.
 
 mod compat;
 mod wire;
@@ -266,9 +268,8 @@ fn compare_and_set(
 fn watch(cx: &mut Context<Kv>, key: String) -> Result<Response> {
     let value = get(cx, &key)?;
     let session = cx.require_session()?;
-    if WATCHES.subscribe(cx, session, &key)?
-        && let Some(value) = value
-    {
+    let is_new_watch = WATCHES.subscribe(cx, session, &key)?;
+    if is_new_watch && let Some(value) = value {
         cx.send(session, &Notification::Value { key, value })?;
     }
     Ok(Response::Done)
@@ -289,7 +290,9 @@ fn notify(cx: &mut Context<Kv>, notification: &Notification) -> Result<()> {
 
 fn range(cx: &ReadContext, start: &str, end: Option<&str>, limit: u32) -> Result<Answer> {
     check_key(start)?;
-    end.map_or(Ok(()), check_key)?;
+    if let Some(end) = end {
+        check_key(end)?;
+    }
     let limit = limit.min(RANGE_ENTRIES_MAX) as usize;
     let stored = match end {
         Some(end) => VALUES.range(cx, start.to_owned()..end.to_owned()),
@@ -301,6 +304,7 @@ fn range(cx: &ReadContext, start: &str, end: Option<&str>, limit: u32) -> Result
         let (key, value) = entry?;
         // The encoding adds two lengths of four bytes.
         bytes += 8 + key.len() + value.len();
+        // The first entry may have any size, so that a client can always make progress.
         if entries.len() == limit || (bytes > RANGE_BYTES_MAX && !entries.is_empty()) {
             return Ok(Answer::Range { entries, more: true });
         }

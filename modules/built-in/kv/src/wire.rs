@@ -1,8 +1,11 @@
 //! The codec of the payloads.
 //!
 //! Set, get, watch and their notifications have the same bytes as in the key-value example of
-//! zio-raft. The other payloads use the same style. A text is its length as `u32`, big-endian, and
-//! then UTF-8. An optional text is `00`, or `ff` and the text. A flag is `00` or `ff`.
+//! zio-raft, a Raft library for Scala. The other payloads use the same style.
+//!
+//! Most payloads begin with a *tag*, one ASCII letter. A text, such as a key or a value, is its length as
+//! `u32`, big-endian, and then UTF-8. A flag is `00` for false, or `ff` for true. An optional text is a flag,
+//! and then the text if the flag is true. So setting `a` to `1` is `S`, `00000001`, `a`, `00000001`, `1`.
 //!
 //! | payload | bytes |
 //! |---|---|
@@ -26,8 +29,8 @@ impl CodecName for Bytes {
     const NAME: &'static str = "raw";
 }
 
-const NONE: u8 = 0x00;
-const SOME: u8 = 0xff;
+const FALSE: u8 = 0x00;
+const TRUE: u8 = 0xff;
 
 /// Appends fields to a payload.
 struct Writer(Vec<u8>);
@@ -60,7 +63,7 @@ impl Writer {
     }
 
     fn flag(mut self, flag: bool) -> Self {
-        self.0.push(if flag { SOME } else { NONE });
+        self.0.push(if flag { TRUE } else { FALSE });
         self
     }
 
@@ -69,7 +72,7 @@ impl Writer {
     }
 }
 
-/// Reads the fields of a payload, which may be malformed.
+/// Reads the fields of a payload, which may be malformed. The parameter `what` names a field in errors.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
@@ -88,6 +91,7 @@ impl Reader<'_> {
 
     fn number(&mut self, what: &str) -> Result<u32, Malformed> {
         let bytes = self.take(4, what)?;
+        // The bytes are big-endian.
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
     }
 
@@ -101,8 +105,8 @@ impl Reader<'_> {
 
     fn flag(&mut self, what: &str) -> Result<bool, Malformed> {
         match self.byte(what)? {
-            NONE => Ok(false),
-            SOME => Ok(true),
+            FALSE => Ok(false),
+            TRUE => Ok(true),
             other => Err(Malformed::new(format!("{what} is {other:#04x}, not 00 or ff"))),
         }
     }
@@ -153,6 +157,7 @@ impl Codec<Command> for Bytes {
     fn decode(bytes: &[u8]) -> Result<Command, Malformed> {
         read(bytes, |reader| {
             let tag = reader.byte("tag")?;
+            // Check the tag first, because each command continues with a key.
             if !b"SGXCWU".contains(&tag) {
                 return unknown(tag);
             }
@@ -167,6 +172,7 @@ impl Codec<Command> for Bytes {
                     value: reader.text("value")?,
                 },
                 b'W' => Command::Watch { key },
+                // Only `U` is left.
                 _ => Command::Unwatch { key },
             })
         })
@@ -187,9 +193,10 @@ impl Codec<Response> for Bytes {
     }
 
     fn decode(bytes: &[u8]) -> Result<Response, Malformed> {
+        // The responses from zio-raft have no tag: `Done` is empty, and `Value` begins with a flag.
         match bytes.first() {
             None => Ok(Response::Done),
-            Some(&(NONE | SOME)) => {
+            Some(&(FALSE | TRUE)) => {
                 read(bytes, |reader| Ok(Response::Value(reader.optional("value")?)))
             }
             Some(_) => read(bytes, |reader| match reader.byte("tag")? {

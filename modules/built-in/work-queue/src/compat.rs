@@ -3,6 +3,9 @@
 //! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
 //! has collections of its own, which this file converts. It writes the keys of [`Jobs`] directly,
 //! because that collection can only add new jobs.
+//!
+//! The migration up runs in steps, each of which is a log entry. It moves the old results aside, converts
+//! the workers and jobs, and finally sets the timers and totals. In 0.1.0, a running job was *in hand*.
 
 use std::time::Duration;
 
@@ -10,52 +13,61 @@ use quorate_guest::prelude::*;
 
 use crate::{JOBS, JobResult, RESULTS, WorkQueue};
 
-/// Is set if the module before this one was certainly that of 0.1.0.
+/// Is set once data of 0.1.0 has been converted. A rollback then probably leads to that release, which cannot read
+/// the data any more.
 pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 
-/// A name and a value.
+/// A name and a value, such as `resize` and `v1`.
 type Capability = (String, String);
-/// The order of free workers: the number of their jobs, and when they got the last one.
-type Turn = (u32, u64);
+/// Sorts the workers that have a free slot: by the number of their jobs, and then by when they got the last one.
+type WorkerRank = (u32, u64);
 
 const OLD_TOTALS: Item<OldTotals> = Item::new("totals");
-/// Today's jobs have the same name, and longer keys. So this map allows no ranges.
+/// Today's collection has the same name, with longer keys. A scan of this map would meet those, so use only `get`.
 const OLD_JOBS: Map<u64, OldJob> = Map::new("jobs");
 const OLD_PAYLOADS: Map<u64, String, Raw> = Map::new("payloads");
 const OLD_RESULTS: Map<u64, String, Raw> = Map::new("results");
 const OLD_WAITING: Set<(Capability, u64)> = Set::new("waiting");
+/// The running jobs: the worker, and the id.
 const OLD_HELD: Set<(SessionId, u64)> = Set::new("held");
-/// The ids of finished jobs, in the order in which they ended.
+/// The finished jobs: the position in the order in which they ended, and the id.
 const OLD_FINISHED: Set<(u64, u64)> = Set::new("finished");
 const OLD_WORKERS: Map<SessionId, OldWorker> = Map::new("workers");
-const OLD_FREE: Set<(Capability, Turn, SessionId)> = Set::new("free");
+const OLD_FREE: Set<(Capability, WorkerRank, SessionId)> = Set::new("free");
 
 /// The old results during the migration, because today's have the same keys.
 const MOVED_RESULTS: Map<u64, String, Raw> = Map::new("moved-results");
-/// Seconds of each lease and pause during the migration. Only its last step may set timers.
+/// The timers that the migration must set, in seconds by job id: the lease of a running job, or the pause before
+/// a retry. They are collected here, because only the last step may set timers.
 const DELAYS: Map<u64, u32> = Map::new("delays");
 
-// The layout of `Jobs`. The first field of a key tells its collections apart.
+// The layout of `Jobs`, as in `guest-sdk/src/store/job_records.rs`. All its records are in one collection, and the
+// first field of a key is one of these kinds.
+const KIND_JOB: u8 = 0;
+const KIND_WAITING: u8 = 1;
+const KIND_FAILED: u8 = 2;
+const KIND_WORKER: u8 = 3;
+const KIND_FREE: u8 = 4;
 const TOTALS: Item<Vec<u8>, Raw> = Item::new("jobs");
 const RECORDS: Map<(u8, u64), Job<String>> = Map::new("jobs");
 const WAITING: Set<(u8, String, u64)> = Set::new("jobs");
 const FAILED: Set<(u8, u64)> = Set::new("jobs");
 const WORKERS: Map<(u8, SessionId), Worker> = Map::new("jobs");
-const FREE: Set<((u8, String), Turn, SessionId)> = Set::new("jobs");
+const FREE: Set<((u8, String), WorkerRank, SessionId)> = Set::new("jobs");
 const TIMERS: Timers<u64> = Timers::new("jobs");
 
-/// One step converts at most so many keys of a collection, and ends after so many bytes.
+/// One step converts at most this many keys of a collection, and ends after this many bytes.
 const STEP_KEYS: usize = 256;
 const STEP_BYTES: usize = 1 << 20;
-/// A job counts so many bytes besides its payload or result, and a worker for each capability.
+/// Estimated size of a job without its payload or result, and of each capability of a worker.
 const RECORD_BYTES: usize = 512;
-/// Default of the limit `effects-per-command`.
+/// Maximum number of timers that one step can set: the default of the limit `effects-per-command`.
 const TIMERS_MAX: u64 = 10_000;
 /// Error code of a refused migration.
 const REFUSED: u32 = 100;
 
-/// Stands in the place of the old totals after a rollback. The module of 0.1.0 then fails with
-/// this text in every operation, instead of starting an empty queue over the jobs.
+/// A rollback stores this where 0.1.0 keeps its totals. If that release becomes active anyway, it cannot decode
+/// them, and every operation fails with this text. Otherwise it would see an empty queue, and reuse the job ids.
 const BARRIER: &[u8] = br#""this data belongs to a later work-queue: run quorate module rollback""#;
 const RAW_TOTALS: Item<Vec<u8>, Raw> = Item::new("totals");
 
@@ -75,7 +87,7 @@ struct OldJob {
     terms: OldTerms,
     state: OldState,
     attempt: u32,
-    /// Attempts that count, including a running one.
+    /// Number of attempts that count against the limit in `terms`, including a running one.
     charged: u32,
     error: Option<String>,
 }
@@ -104,17 +116,20 @@ struct OldWorker {
     in_hand: u32,
     /// Orders the workers by their last job.
     turn: u64,
-    /// The worker has lost a job, and gets no other.
+    /// The worker has let a lease expire, and gets no more jobs.
     silent: bool,
 }
 
+/// A worker as [`Jobs`] stores it.
 #[derive(Deserialize, Serialize)]
 struct Worker {
     session: SessionId,
     capabilities: Vec<String>,
     slots: u32,
     jobs: Vec<u64>,
+    /// Orders the workers by their last job.
     since: u64,
+    /// Number of leases that the worker has let expire since its last report.
     lost: u32,
 }
 
@@ -122,7 +137,9 @@ struct Worker {
 #[derive(Default, Deserialize, Serialize)]
 struct Cursor {
     has_moved_results: bool,
+    /// Number of results that have been converted.
     results: u64,
+    /// Number of failed jobs that have been converted.
     failed: u64,
 }
 
@@ -146,6 +163,7 @@ macro_rules! migrations {
 }
 pub(crate) use migrations;
 
+/// Runs one step of the migration. The cursor is empty in the first step.
 pub(crate) fn up(
     cx: &mut Context<WorkQueue>,
     step: MigrationStep<'_>,
@@ -157,16 +175,19 @@ pub(crate) fn up(
     if !cursor.has_moved_results {
         let moved = MOVED_RESULTS.move_from(cx, &OLD_RESULTS, STEP_KEYS as u32)?;
         cursor.has_moved_results = moved == 0;
-    } else if convert_some(cx, &mut cursor)? == 0 {
-        return finish(cx, &cursor).map(|()| MigrationProgress::Done);
+    } else {
+        let converted_bytes = convert_some(cx, &mut cursor)?;
+        if converted_bytes == 0 {
+            return finish(cx, &cursor).map(|()| MigrationProgress::Done);
+        }
     }
     Json::encode(&cursor).map(MigrationProgress::More)
 }
 
-/// Converts and deletes some old workers and jobs. Returns about their size, or 0 if none are left.
+/// Converts and deletes some old workers and jobs. Returns their estimated size, or 0 if none are left.
 fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usize> {
     let mut bytes = 0;
-    for session in some(OLD_WORKERS.keys::<SessionId>(cx, ..))? {
+    for session in keys_for_step(OLD_WORKERS.keys::<SessionId>(cx, ..))? {
         let Some(worker) = OLD_WORKERS.get(cx, &session)? else { continue };
         bytes += RECORD_BYTES * (1 + worker.capabilities.len());
         convert_worker(cx, session, worker)?;
@@ -174,15 +195,17 @@ fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usiz
             return Ok(bytes);
         }
     }
-    let open = some(OLD_PAYLOADS.keys::<u64>(cx, ..))?.into_iter().map(|id| (None, id));
-    // From the newest to the oldest, because only the number of the newest result is known.
-    let finished = some(OLD_FINISHED.range::<(u64, u64)>(cx, ..).descending())?;
-    for (place, id) in open.chain(finished.into_iter().map(|(place, id)| (Some(place), id))) {
-        let texts = if place.is_some() { MOVED_RESULTS } else { OLD_PAYLOADS };
+    // Each job is a pair of its position in `OLD_FINISHED`, if it is finished, and its id.
+    let open = keys_for_step(OLD_PAYLOADS.keys::<u64>(cx, ..))?.into_iter().map(|id| (None, id));
+    // Today's results are numbered. Only the newest one's number is known, from the totals, so count down from there.
+    let finished = keys_for_step(OLD_FINISHED.range::<(u64, u64)>(cx, ..).descending())?;
+    let finished = finished.into_iter().map(|(position, id)| (Some(position), id));
+    for (position, id) in open.chain(finished) {
+        let texts = if position.is_some() { MOVED_RESULTS } else { OLD_PAYLOADS };
         let text = texts.get(cx, &id)?.unwrap_or_default();
         texts.remove(cx, &id)?;
-        if let Some(place) = place {
-            OLD_FINISHED.remove(cx, &(place, id))?;
+        if let Some(position) = position {
+            OLD_FINISHED.remove(cx, &(position, id))?;
         }
         bytes += RECORD_BYTES + text.len();
         convert_job(cx, id, text, cursor)?;
@@ -193,11 +216,12 @@ fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usiz
     Ok(bytes)
 }
 
-fn some<K>(keys: impl Iterator<Item = Result<K>>) -> Result<Vec<K>> {
+fn keys_for_step<K>(keys: impl Iterator<Item = Result<K>>) -> Result<Vec<K>> {
     keys.take(STEP_KEYS).collect()
 }
 
-/// Tells the layouts apart, and refuses old data that cannot be converted.
+/// Returns true if there is data of 0.1.0, and fails if that data cannot be converted. First removes the [`BARRIER`]
+/// that a rollback may have left.
 fn has_old_data(cx: &mut Context<WorkQueue>) -> Result<bool> {
     if RAW_TOTALS.get(cx)?.as_deref() == Some(BARRIER) {
         RAW_TOTALS.remove(cx)?;
@@ -221,20 +245,22 @@ fn has_old_data(cx: &mut Context<WorkQueue>) -> Result<bool> {
 fn convert_worker(cx: &mut Context<WorkQueue>, session: SessionId, old: OldWorker) -> Result<()> {
     let jobs = OLD_HELD.prefix(cx, &session).map(|key| key.map(|(_, id)| id));
     let jobs: Vec<u64> = jobs.collect::<Result<_>>()?;
-    let (order, mut capabilities) = ((old.in_hand, old.turn), Vec::new());
+    let rank = (old.in_hand, old.turn);
+    let mut capabilities = Vec::new();
     for capability in old.capabilities {
         let text = format!("{}={}", capability.0, capability.1);
-        if OLD_FREE.remove(cx, &(capability, order, session))? {
-            FREE.insert(cx, &((4, text.clone()), order, session))?;
+        let was_free = OLD_FREE.remove(cx, &(capability, rank, session))?;
+        if was_free {
+            FREE.insert(cx, &((KIND_FREE, text.clone()), rank, session))?;
         }
         capabilities.push(text);
     }
     OLD_HELD.remove_prefix(cx, &session, u32::MAX)?;
     OLD_WORKERS.remove(cx, &session)?;
-    // A worker gets no more jobs after it has lost three for each slot.
+    // `Jobs` has no flag `silent`. It stops giving jobs to a worker that has let three leases per slot expire.
     let lost = if old.silent { 3 * old.slots } else { 0 };
     let worker = Worker { session, capabilities, slots: old.slots, jobs, since: old.turn, lost };
-    WORKERS.insert(cx, &(3, session), &worker)
+    WORKERS.insert(cx, &(KIND_WORKER, session), &worker)
 }
 
 /// `text` is the payload of a job that is not finished, or the result of a job that is done.
@@ -260,21 +286,22 @@ fn convert_job(
     match old.state {
         OldState::Waiting => {
             OLD_WAITING.remove(cx, &(capability, id))?;
-            WAITING.insert(cx, &(1, job.capability.clone(), id))?;
+            WAITING.insert(cx, &(KIND_WAITING, job.capability.clone(), id))?;
         }
         OldState::Pausing => {
             job.state = JobState::Pausing;
-            DELAYS.insert(cx, &id, &(1 << charged.saturating_sub(1).min(6)).min(60))?;
+            DELAYS.insert(cx, &id, &backoff_seconds(charged))?;
         }
         OldState::InHand(session) => {
             (job.state, job.worker) = (JobState::Running, Some(session));
+            // `charged` includes the running attempt, but `Jobs` counts an attempt only when it ends.
             job.attempts_left += 1;
             DELAYS.insert(cx, &id, &job.lease_seconds)?;
         }
         OldState::Failed => {
             job.state = JobState::Failed;
             cursor.failed += 1;
-            FAILED.insert(cx, &(2, id))?;
+            FAILED.insert(cx, &(KIND_FAILED, id))?;
         }
         OldState::Done(_) => {
             let number = OLD_TOTALS.get(cx)?.unwrap_or_default().done - cursor.results;
@@ -287,11 +314,18 @@ fn convert_job(
         }
         OldState::Cancelled => return Ok(()),
     }
-    RECORDS.insert(cx, &(0, id), &job)
+    RECORDS.insert(cx, &(KIND_JOB, id), &job)
 }
 
-/// Starts each lease and pause again, because a module cannot read when a timer is due. The old
-/// timers fire once more, without an effect.
+/// The backoff is 1 s after the first failed attempt, and doubles with each further one, up to a minute.
+fn backoff_seconds(failed_attempts: u32) -> u32 {
+    // Six doublings exceed a minute already.
+    let doublings = failed_attempts.saturating_sub(1).min(6);
+    (1_u32 << doublings).min(60)
+}
+
+/// Sets the timers and the totals. Each lease and pause starts again, because a module cannot read when a timer is
+/// due. The old timers still fire, without an effect.
 fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
     let old = OLD_TOTALS.get(cx)?.unwrap_or_default();
     for (id, seconds) in DELAYS.range::<u64>(cx, ..).collect::<Result<Vec<_>>>()? {
@@ -305,8 +339,8 @@ fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
     CONVERTED.set(cx, &())
 }
 
-/// Keeps the data for the module of 0.1.1. A module does not learn which module follows it, so
-/// after a conversion the argument must confirm this.
+/// Prepares a rollback. Release 0.1.1 can use the data as it is, but 0.1.0 cannot, and a module does not learn which
+/// one follows it. So if the data came from 0.1.0, the operator must name 0.1.1, or its commit, in the `argument`.
 pub(crate) fn down(cx: &mut Context<WorkQueue>, argument: &[u8]) -> Result<()> {
     let is_confirmed = matches!(argument, b"0.1.1" | b"386b63d");
     if !is_confirmed && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {

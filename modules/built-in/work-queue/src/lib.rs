@@ -11,7 +11,12 @@
 //! The queries are `{"job":{"job":7}}`, `{"jobs":{"after":7}}`, `{"failed":{"after":7}}` and `"totals"`.
 //!
 //! The collection [`Jobs`] does most of the work, and describes the workers. This module adds commands
-//! and queries, and keeps the results. docs/build/jobs.md describes the guarantees.
+//! and queries, and keeps the results. docs/build/jobs.md describes the guarantees. `compat.rs` migrates
+//! the data of older releases.
+//!
+//! A *worker* is a client session with a *capability*, such as `resize=v1`. It gets a job as a request, and keeps
+//! it for a limited time, the *lease*. `x-returns` tells generated clients which variant of the response or answer
+//! to expect.
 
 mod compat;
 
@@ -20,7 +25,7 @@ pub use quorate_guest::{Job, JobState, JobTotals};
 
 /// Maximum size of a result in JSON, in bytes.
 pub const RESULT_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of jobs that are not finished.
+/// Maximum number of jobs that are not finished. Jobs whose last attempt has failed do not count.
 pub const OPEN_JOBS_MAX: u64 = 100_000;
 /// Number of results that are kept. The oldest ones are deleted first.
 pub const RESULTS_MAX: u64 = 10_000;
@@ -36,8 +41,9 @@ pub mod code {
 }
 
 const JOBS: Jobs<String> = Jobs::new("jobs");
-/// Results, in the order in which the jobs were finished.
+/// The results, numbered from 1 in the order in which their jobs were finished.
 const RESULTS: Table<u64, JobResult> = Table::new("results", &[&BY_JOB]);
+/// Finds the number of a result by the id of its job.
 const BY_JOB: Index<u64, u64, JobResult> =
     Index::new("results-by-job", |result: &JobResult| Some(result.job));
 
@@ -197,8 +203,8 @@ impl Module for WorkQueue {
             Command::Submit { capability, payload, attempts, lease_seconds } => {
                 check_room(&JOBS.totals(cx)?)?;
                 let job = Job::new(capability, payload);
-                let job = JOBS.submit(cx, Job { attempts_left: attempts, lease_seconds, ..job })?;
-                return Ok(Response::Submitted { job });
+                let id = JOBS.submit(cx, Job { attempts_left: attempts, lease_seconds, ..job })?;
+                return Ok(Response::Submitted { job: id });
             }
             Command::Done { job, result } => done(cx, job, result)?,
             Command::Failed { job, error } => JOBS.fail(cx, job, &error)?,
@@ -207,6 +213,7 @@ impl Module for WorkQueue {
                 return Ok(Response::Cancelled(JOBS.cancel(cx, job)?.is_some()));
             }
         }
+        // The three reports of a worker share this response.
         Ok(Response::Recorded)
     }
 
@@ -229,7 +236,7 @@ fn check_room(totals: &JobTotals) -> Result<()> {
     Err(Error::new(code::QUEUE_FULL, format!("{OPEN_JOBS_MAX} jobs are not finished")))
 }
 
-/// Stores the result of a job, and deletes the oldest one.
+/// Finishes a job, and stores its result. With more than [`RESULTS_MAX`] results, deletes the oldest one.
 fn done(cx: &mut Context<WorkQueue>, job: u64, result: String) -> Result<()> {
     let bytes = Json::encode(&result)?.len();
     if bytes > RESULT_BYTES_MAX {
@@ -257,8 +264,10 @@ fn status(cx: &ReadContext, job: u64) -> Result<JobStatus> {
     Ok(result.map_or(JobStatus::Unknown, JobStatus::Done))
 }
 
+/// Answers with as many of the jobs as fit into [`LIST_BYTES_MAX`]. The first job may have any size.
 fn list(jobs: impl Iterator<Item = Result<Job<String>>>) -> Result<Answer> {
-    let (mut list, mut bytes) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut bytes = 0;
     for job in jobs {
         let job = job?;
         bytes += Json::encode(&job)?.len();

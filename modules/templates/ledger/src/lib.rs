@@ -121,7 +121,10 @@ impl Ledger {
             return Err(LedgerError::AccountExists.into());
         }
         ACCOUNTS.insert(cx, &account, &Account::default())?;
-        sender.user().map_or(Ok(()), |user| give_to(cx, user, &account))
+        if let Some(user) = sender.user() {
+            give_to(cx, user, &account)?;
+        }
+        Ok(())
     }
 
     /// Adds money that has arrived from outside.

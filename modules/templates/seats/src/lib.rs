@@ -92,7 +92,7 @@ impl Seats {
     #[query]
     fn seat(cx: &ReadContext, seat: String) -> Result<Seat> {
         let number = seat.strip_prefix(|row| ROWS.contains(&row)).unwrap_or_default();
-        // `parse` also accepts "+1" and "01", which would be further seats.
+        // Compare strings. `parse` also accepts "+1" and "01", so "A01" would be a second seat beside "A1".
         if !(1..=SEATS_PER_ROW).any(|seat| seat.to_string() == number) {
             return Err(SeatError::NoSuchSeat { seat }.into());
         }

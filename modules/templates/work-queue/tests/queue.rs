@@ -9,7 +9,8 @@ use quorate_sim::{Failure, Sim};
 fn failed_job_is_tried_again_and_its_result_is_kept_for_a_while() -> Result<(), Failure> {
     let mut sim = Sim::native::<WorkQueue>();
     let worker = sim.session(&[("resize", "v1")]);
-    let job = sim.submit("resize=v1", "cat.png", 2)?;
+    let attempts = 2;
+    let job = sim.submit("resize=v1", "cat.png", attempts)?;
     sim.by(worker).failed(job, "out of memory")?;
     sim.advance(Duration::from_secs(1));
     assert_eq!(sim.requests(worker)[1].attempt, 2);
@@ -23,7 +24,8 @@ fn failed_job_is_tried_again_and_its_result_is_kept_for_a_while() -> Result<(), 
 #[test]
 fn job_waits_for_a_worker_until_it_is_cancelled() -> Result<(), Failure> {
     let mut sim = Sim::native::<WorkQueue>();
-    let job = sim.submit("resize=v1", "cat.png", 1)?;
+    let attempts = 1;
+    let job = sim.submit("resize=v1", "cat.png", attempts)?;
     assert_eq!(sim.totals()?.waiting, 1);
     assert!(sim.cancel(job)?);
     assert_eq!(sim.totals()?.waiting, 0);

@@ -1,8 +1,7 @@
-//! Generates random modules.
+//! Generates random WebAssembly modules with wasm-smith, for the tests in `random_modules.rs`.
 //!
-//! One module of ten is completely random. Three have the imports and exports of the ABI, with
-//! random functions. The other six also have a correct allocator and outcome, so their random code
-//! can change the data.
+//! Of ten modules, one is of the kind [`Kind::Anything`], three are [`Kind::Shaped`], and six are [`Kind::Wrapped`].
+//! The ABI is in docs/internals/module-abi.md.
 
 use arbitrary::Unstructured;
 use rand_chacha::ChaCha8Rng;
@@ -19,7 +18,7 @@ const MANIFEST: &[u8] =
     br#"{"name":"random","version":"0.1.0","abi":1,"state-version":1,"codec":"raw"}"#;
 
 /// All imports and exports of the ABI. [`wrapped`] relies on the order of the imports. `INIT`
-/// stands for an optional export.
+/// and `APPLY` stand for the exports that [`config`] chooses.
 const SHAPE: &str = r#"(module
   (import "quorate" "store_put" (func (param i32 i32 i32 i32)))
   (import "quorate" "store_get" (func (param i32 i32 i32 i32) (result i64)))
@@ -40,8 +39,11 @@ const STORE_PUT: u32 = 0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
+    /// Completely random.
     Anything,
+    /// Has the imports and exports of the ABI, with random functions.
     Shaped,
+    /// Also has a correct allocator and returns a valid outcome, so its random code can change the data.
     Wrapped,
 }
 
@@ -66,6 +68,7 @@ pub(crate) fn module(seed: u64) -> Vec<u8> {
     with_manifest(generated)
 }
 
+/// Returns the settings of wasm-smith. Remainders of `seed` turn on the options that only some modules should have.
 fn config(kind: Kind, seed: u64) -> wasm_smith::Config {
     if kind == Kind::Anything {
         return wasm_smith::Config::default();
@@ -82,6 +85,8 @@ fn config(kind: Kind, seed: u64) -> wasm_smith::Config {
         _ => "",
     };
     let shape = SHAPE.replace("INIT", init).replace("APPLY", apply);
+    // Most modules avoid traps, because random code would otherwise trap at once.
+    let may_trap = seed % 4 == 1;
     wasm_smith::Config {
         module_shape: Some(wat::parse_str(shape).unwrap()),
         allow_start_export: false,
@@ -89,31 +94,33 @@ fn config(kind: Kind, seed: u64) -> wasm_smith::Config {
         gc_enabled: false,
         extended_const_enabled: false,
         memory64_enabled: false,
-        // Some modules use a proposal that admission must refuse.
+        // Some modules use a WebAssembly proposal that a node must refuse.
         simd_enabled: seed % 16 == 5,
         relaxed_simd_enabled: false,
         tail_call_enabled: seed % 16 == 6,
-        // Also enables external references, which admission must refuse.
+        // Also enables external references, which a node must refuse.
         reference_types_enabled: seed % 16 == 7,
         threads_enabled: false,
         wide_arithmetic_enabled: false,
-        max_data_segments: usize::from(seed % 4 == 1) * 4,
+        max_data_segments: if may_trap { 4 } else { 0 },
         max_element_segments: 2,
         max_table_elements: 1000,
-        // Without this, most random code soon traps. It also keeps segments inside the memory.
-        disallow_traps: seed % 4 != 1,
+        // This also keeps segments inside the memory.
+        disallow_traps: !may_trap,
         max_funcs: 24,
         max_instructions: 200,
         ..wasm_smith::Config::default()
     }
 }
 
-/// Adds an allocator and `quorate_apply` to a module. `quorate_apply` calls the random function,
+/// Adds an allocator and `quorate_apply` to a module. `quorate_apply` calls the random export `body`,
 /// stores its result and some of the memory, and succeeds.
 fn wrapped(module: &[u8]) -> Vec<u8> {
     let mut out = wasm_encoder::Module::new();
-    let mut types = 0;
-    let mut functions = 0;
+    // The indexes of the allocator's type and of the allocator. Those of `quorate_apply` are one higher. Both
+    // functions come after all others, and imports count as functions.
+    let mut allocator_type = 0;
+    let mut allocator_index = 0;
     let mut body = None;
     for payload in Parser::new(0).parse_all(module) {
         let payload = payload.expect("the generator's modules are valid");
@@ -123,28 +130,28 @@ fn wrapped(module: &[u8]) -> Vec<u8> {
         let section = &module[range];
         let data = match &payload {
             Payload::TypeSection(reader) => {
-                types = reader.count();
+                allocator_type = reader.count();
                 let mut added = TypeSection::new();
                 added.ty().function([ValType::I32], [ValType::I32]);
                 added.ty().function([ValType::I32, ValType::I32], [ValType::I64]);
-                with_two_more(section, types, &added)
+                with_two_more(section, reader.count(), &added)
             }
             Payload::ImportSection(reader) => {
-                functions = reader.count();
+                allocator_index = reader.count();
                 section.to_vec()
             }
             Payload::FunctionSection(reader) => {
-                functions += reader.count();
+                allocator_index += reader.count();
                 let mut added = FunctionSection::new();
-                added.function(types).function(types + 1);
+                added.function(allocator_type).function(allocator_type + 1);
                 with_two_more(section, reader.count(), &added)
             }
             Payload::ExportSection(reader) => {
                 let mut exports = reader.clone().into_iter().map(Result::unwrap);
                 body = exports.find(|export| export.name == "body");
                 let mut added = ExportSection::new();
-                added.export("quorate_alloc", ExportKind::Func, functions);
-                added.export("quorate_apply", ExportKind::Func, functions + 1);
+                added.export("quorate_alloc", ExportKind::Func, allocator_index);
+                added.export("quorate_apply", ExportKind::Func, allocator_index + 1);
                 with_two_more(section, reader.count(), &added)
             }
             Payload::CodeSectionStart { count, .. } => {
@@ -160,22 +167,22 @@ fn wrapped(module: &[u8]) -> Vec<u8> {
     out.finish()
 }
 
-/// Appends the two entries of `added` to a section.
+/// Returns the content of a section that has `count` entries, with the two entries of `added` appended.
 fn with_two_more(section: &[u8], count: u32, added: &impl Encode) -> Vec<u8> {
     let mut data = Vec::new();
     (count + 2).encode(&mut data);
-    data.extend_from_slice(entries(section));
+    data.extend_from_slice(skip_number(section));
     let mut bytes = Vec::new();
     added.encode(&mut bytes);
     // Skip the length of the section and its number of entries.
-    data.extend_from_slice(entries(entries(&bytes)));
+    data.extend_from_slice(skip_number(skip_number(&bytes)));
     data
 }
 
-/// Returns the bytes after the number at the start.
-fn entries(section: &[u8]) -> &[u8] {
-    let number = section.iter().position(|byte| byte & 0x80 == 0);
-    &section[number.expect("a section begins with a number") + 1..]
+/// Returns the bytes after the LEB128 number at the start.
+fn skip_number(section: &[u8]) -> &[u8] {
+    let last_byte = section.iter().position(|byte| byte & 0x80 == 0);
+    &section[last_byte.expect("a section begins with a number") + 1..]
 }
 
 /// Address of inputs, after all memory that `apply` uses.
@@ -193,44 +200,52 @@ fn allocator() -> Function {
     function
 }
 
+/// Returns `quorate_apply`, which calls the function with the index `body`.
 fn apply(body: u32) -> Function {
-    let at = |align| MemArg { offset: 0, align, memory_index: 0 };
-    let tag = MemArg { offset: 53, ..at(0) };
+    // An export returns the address of its outcome in the upper 32 bits, and the length in the lower ones.
+    let outcome_of_length =
+        |length: i64| Instruction::I64Const(i64::from(OUTCOME_AT) << 32 | length);
+    // An alignment is given as a power of two.
+    let aligned = |align| MemArg { offset: 0, align, memory_index: 0 };
+    // Byte 53 of the input gives the kind of the call, which is 1 for a command.
+    let tag = MemArg { offset: 53, ..aligned(0) };
     let mut function = Function::new([]);
     for instruction in [
         // All calls except commands succeed at once, so that sessions can start.
         Instruction::I32Const(OUTCOME_AT),
         Instruction::I32Const(0),
-        Instruction::I32Store8(at(0)),
+        Instruction::I32Store8(aligned(0)),
         Instruction::LocalGet(0),
         Instruction::I32Load8U(tag),
         Instruction::I32Const(1),
         Instruction::I32Ne,
         Instruction::If(BlockType::Empty),
-        Instruction::I64Const(i64::from(OUTCOME_AT) << 32 | 1),
+        outcome_of_length(1),
         Instruction::Return,
         Instruction::End,
+        // Pass the input to the random function, and write its result to the memory.
         Instruction::I32Const(RESULT_AT),
         Instruction::LocalGet(0),
         Instruction::LocalGet(1),
         Instruction::Call(body),
-        Instruction::I64Store(at(3)),
-        // Use the first byte of the result as key. Store the start of the memory, and then the
-        // result.
+        Instruction::I64Store(aligned(3)),
+        // Store the start of the memory. The key is the first byte of the result.
         Instruction::I32Const(RESULT_AT),
         Instruction::I32Const(1),
         Instruction::I32Const(0),
         Instruction::I32Const(STORED_BYTES),
         Instruction::Call(STORE_PUT),
+        // Store the result. The key is its next two bytes.
         Instruction::I32Const(RESULT_AT + 1),
         Instruction::I32Const(2),
         Instruction::I32Const(RESULT_AT),
         Instruction::I32Const(8),
         Instruction::Call(STORE_PUT),
+        // Succeed. The random function may have overwritten the zero.
         Instruction::I32Const(OUTCOME_AT),
         Instruction::I32Const(0),
-        Instruction::I32Store8(at(0)),
-        Instruction::I64Const(i64::from(OUTCOME_AT) << 32 | 9),
+        Instruction::I32Store8(aligned(0)),
+        outcome_of_length(9),
         Instruction::End,
     ] {
         function.instruction(&instruction);
@@ -240,6 +255,7 @@ fn apply(body: u32) -> Function {
 
 fn with_manifest(mut module: Vec<u8>) -> Vec<u8> {
     let section = CustomSection { name: "quorate_manifest".into(), data: MANIFEST.into() };
+    // 0 is the id of a custom section.
     module.push(0);
     section.encode(&mut module);
     module

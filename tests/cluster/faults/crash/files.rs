@@ -1,4 +1,5 @@
-//! Damaged data directories.
+//! Damages the data directory of a stopped node in several ways. Each time, the node must refuse to start, and name the
+//! damaged file.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use super::load::{Load, cluster};
 /// The only node of its cluster.
 const NODE: NodeId = NodeId(1);
 
+/// Returns the path of the undamaged copy of the data directory.
 fn saved(cluster: &Cluster) -> PathBuf {
     cluster.folder().join("saved")
 }
@@ -40,10 +42,11 @@ fn restore(cluster: &Cluster) {
     copy(&saved(cluster), &directory);
 }
 
-/// Starts the node. Returns its output if it refuses to serve.
-async fn start(cluster: &mut Cluster) -> Option<String> {
+/// Starts the node, and waits until it serves or ends. Returns `None` if it serves, and its output if it ends.
+async fn refusal_at_start(cluster: &mut Cluster) -> Option<String> {
     cluster.restart_node(NODE).unwrap();
     wait_for("the node serves or ends", async || {
+        // The outer `Option` tells `wait_for` whether the wait is over. The inner one is the result.
         if cluster.is_running(NODE) {
             return cluster.leader().await.map(|_| None);
         }
@@ -60,7 +63,7 @@ async fn start(cluster: &mut Cluster) -> Option<String> {
 /// Starts the node, which must refuse with an error that contains `expected`. Then repairs its
 /// directory.
 async fn assert_refuses(cluster: &mut Cluster, expected: &str) {
-    let output = start(cluster).await;
+    let output = refusal_at_start(cluster).await;
     let output =
         output.unwrap_or_else(|| panic!("the node serves, although {expected} is damaged"));
     let error = output.lines().find(|line| line.starts_with("error"));
@@ -68,6 +71,7 @@ async fn assert_refuses(cluster: &mut Cluster, expected: &str) {
     restore(cluster);
 }
 
+/// Shortens a file. `length` computes the new length from the old one.
 fn truncate(file: &Path, length: impl FnOnce(u64) -> u64) {
     let file = File::options().write(true).open(file).unwrap();
     let before = file.metadata().unwrap().len();
@@ -78,6 +82,7 @@ fn truncate(file: &Path, length: impl FnOnce(u64) -> u64) {
 #[ignore = "soak"]
 async fn unusable_data_directory_is_refused_by_name() {
     let mut cluster = cluster(1).await;
+    // Write at least 200 commands, stop the node, and save its directory.
     let load = Load::start(&cluster).await;
     load.continues(200).await;
     load.finish(&cluster).await;
@@ -110,5 +115,5 @@ async fn unusable_data_directory_is_refused_by_name() {
     fs::remove_dir_all(&directory).unwrap();
     File::create(&directory).unwrap();
     assert_refuses(&mut cluster, &directory.display().to_string()).await;
-    assert_eq!(start(&mut cluster).await, None);
+    assert_eq!(refusal_at_start(&mut cluster).await, None);
 }

@@ -1,4 +1,7 @@
-//! Nodes that are killed at random moments, also while they start.
+//! Kills the nodes of a cluster at random moments, also while they start.
+//!
+//! Meanwhile, [`Load`] increments a counter, and checks that no acknowledged command is lost. After each kill,
+//! [`Votes`] checks that the vote and the commit index on the node's disk have not gone back.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,12 +13,14 @@ use rand_core::{Rng, SeedableRng};
 use super::load::{Load, cluster};
 use super::votes::Votes;
 
+/// How often one node is killed.
 const KILLS_OF_ONE: u32 = 30;
+/// How often all nodes are killed together.
 const KILLS_OF_ALL: u32 = 25;
 /// After this many kills, commands must have been acknowledged.
 const KILLS_WITHOUT_PROGRESS: u32 = 5;
 
-/// The seed decides when nodes are killed. Everything else depends on the real processes.
+/// The environment variable with the seed, which decides when nodes are killed. The rest depends on real processes.
 const SEED: &str = "QUORATE_SEED";
 
 fn random() -> ChaCha12Rng {
@@ -42,13 +47,14 @@ async fn killed_nodes_lose_no_acknowledged_command() {
     let mut cluster = cluster(3).await;
     let mut votes = Votes::default();
     let load = Load::start(&cluster).await;
-    let mut rounds = [KILLS_OF_ONE, KILLS_OF_ALL];
+    let mut kills_of_one_left = KILLS_OF_ONE;
     let mut without_progress = 0;
-    while rounds.iter().any(|left| *left > 0) {
-        let kind = usize::from(random.next_u32() % rounds.iter().sum::<u32>() >= rounds[0]);
-        rounds[kind] -= 1;
+    for kills_left in (1..=KILLS_OF_ONE + KILLS_OF_ALL).rev() {
+        // Draw one of the remaining kills, so that both kinds come in a random order.
+        let kills_one_node = random.next_u32() % kills_left < kills_of_one_left;
         pause(&mut random).await;
-        if kind == 0 {
+        if kills_one_node {
+            kills_of_one_left -= 1;
             let id = NodeId(u64::from(random.next_u32() % 3) + 1);
             cluster.kill_node(id).unwrap();
             votes.check(&cluster, id).await;
@@ -81,7 +87,10 @@ async fn kill_all(cluster: &mut Cluster, votes: &mut Votes) {
     }
     let mut voters = 0;
     for id in cluster.ids() {
-        voters += u32::from(votes.check(cluster, id).await >= leader_term);
+        let term_of_stored_vote = votes.check(cluster, id).await;
+        if term_of_stored_vote >= leader_term {
+            voters += 1;
+        }
     }
     assert!(voters >= 2, "only {voters} nodes stored a vote for term {leader_term}");
     for id in cluster.ids() {

@@ -1,4 +1,4 @@
-//! Clients that increment a counter until they are stopped.
+//! The load for tests that kill or stop nodes: clients that increment a counter until they are stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,6 +9,7 @@ use quorate_tests::{Cluster, DEADLINE, Settings, wait_until};
 use tokio::task::JoinHandle;
 
 const CLIENTS: usize = 2;
+/// Concurrent calls of each client.
 const CALLS_AT_ONCE: usize = 4;
 
 /// Starts a cluster with the module counter and a short election timeout.
@@ -30,6 +31,7 @@ pub(crate) async fn cluster(nodes: u16) -> Cluster {
 pub(crate) struct Load {
     acknowledged: Arc<AtomicU64>,
     is_stopped: Arc<AtomicBool>,
+    /// The tasks that send commands. Each returns the responses that it got.
     callers: Vec<JoinHandle<Vec<u64>>>,
     clients: Vec<Client>,
 }

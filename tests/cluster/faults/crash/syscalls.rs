@@ -1,4 +1,7 @@
-//! Nodes whose `fdatasync` kills them or fails, by means of strace.
+//! Runs a node under strace, to kill it during an `fdatasync`, to make that call fail, or to watch its syncs.
+//!
+//! [`Load`] increments a counter, and checks that no acknowledged command is lost. [`Votes`] checks that the vote and
+//! the commit index on disk never go back.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -25,7 +28,7 @@ fn at_nth_sync(n: u32, fault: &str) -> Vec<String> {
     strace(&["-e", "trace=fdatasync,fadvise64", "-e", &inject])
 }
 
-/// Lets strace write the calls to `file`.
+/// Changes a command line from [`strace`], so that it writes the calls to `file` instead of `/dev/null`.
 fn with_trace(mut wrapper: Vec<String>, file: &Path) -> Vec<String> {
     let output = wrapper.iter().position(|part| part == "/dev/null").unwrap();
     wrapper[output] = file.display().to_string();
@@ -50,8 +53,8 @@ async fn node_killed_during_a_sync_loses_no_acknowledged_command() {
     load.finish(&cluster).await;
 }
 
-/// A failed sync is never repeated. The next start reads the disk, because memory may have data that the
-/// disk has lost.
+/// A node does not repeat a failed sync, but ends. The page cache may then hold data that never reached the disk. So
+/// the node also drops the file from that cache, and its next start reads what is really on the disk.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_whose_sync_fails_ends_and_loses_no_acknowledged_command() {
@@ -71,9 +74,11 @@ async fn node_whose_sync_fails_ends_and_loses_no_acknowledged_command() {
             output.lines().any(|line| line.starts_with("error") && line.contains(".redb")),
             "sync {n}: {output}"
         );
-        // The first syncs are those of the start.
+        // After a failed sync, a running node must drop the file from the page cache. This is not required of a node
+        // that is still starting.
+        let may_be_starting = n < 10;
         let calls = std::fs::read_to_string(&trace).unwrap();
-        assert!(n < 10 || calls.contains("POSIX_FADV_DONTNEED"), "sync {n}: {calls}");
+        assert!(may_be_starting || calls.contains("POSIX_FADV_DONTNEED"), "sync {n}: {calls}");
         votes.check(&cluster, NODE).await;
     }
     cluster.restart_node(NODE).unwrap();
@@ -98,6 +103,7 @@ async fn directory_is_synced_after_each_rename() {
     cluster.kill_node(NODE).unwrap();
 
     let trace = std::fs::read_to_string(trace).unwrap();
+    // A line has the id of a thread, and its call. After a rename, the thread's next call must sync the directory.
     let calls: Vec<(&str, &str)> = trace.lines().filter_map(|line| line.split_once(' ')).collect();
     let mut renamed = 0;
     for (at, (thread, call)) in calls.iter().enumerate() {
@@ -108,6 +114,7 @@ async fn directory_is_synced_after_each_rename() {
         renamed += 1;
         let next = calls[at + 1..].iter().find(|(other, _)| other == thread);
         let next = next.map_or("", |(_, call)| call.trim_start());
+        // With `-y`, strace shows the path of each file descriptor in angle brackets.
         let synced = format!("<{}>", directory.display());
         assert!(
             next.starts_with("fsync(") && next.contains(&synced),

@@ -1,4 +1,5 @@
-//! The votes that killed nodes have on their disks.
+//! Reads the Raft vote and the commit index from the disks of killed nodes, for the tests in `kill.rs` and
+//! `syscalls.rs`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,6 +16,7 @@ fn open_log(cluster: &Cluster, id: NodeId) -> Option<LogStore> {
     let bytes = fs::read(cluster.data_dir(id).join(log::FILE)).ok()?;
     let disk = MemoryDisk::new();
     disk.place(log::FILE, bytes);
+    // The log exists, so `new_incarnation` is not used. The driver's seed (1) and start time (0) do not matter.
     let expected = ExpectedIdentity::Node { node: id.0, new_incarnation: [0; 16] };
     let driver = Driver::simulation(1, 0);
     Some(LogStore::open(&driver, &disk, &expected, Config::default(), None).unwrap())
@@ -31,14 +33,14 @@ struct StoredVote {
 }
 
 /// Returns true if a node may replace `before` by `vote`. Within a term, a node votes for another
-/// candidate only after that candidate has a majority.
+/// candidate only after that candidate has a majority, which `is_committed` records.
 fn may_follow(before: Option<Vote>, vote: Option<Vote>) -> bool {
     let rank = |vote: Option<Vote>| vote.map(|vote| (vote.term, vote.is_committed));
     before == vote || rank(before) < rank(vote)
 }
 
 impl Votes {
-    /// Checks the log of a killed node, and returns the term of its vote.
+    /// Checks the log of a killed node, and returns the term of its vote, or 0 if it has none.
     pub(crate) async fn check(&mut self, cluster: &Cluster, id: NodeId) -> u64 {
         let Some(log) = open_log(cluster, id) else {
             let before = self.0.get(&id).and_then(|stored| stored.vote);

@@ -1,4 +1,17 @@
-//! Hostile commands fail, and others are answered.
+//! Sends commands that make the module misbehave. Each must fail alone, while a well-behaved client is served.
+//!
+//! The module is `hostile.wat`. Its commands are a letter and an argument:
+//!
+//! | letter | effect |
+//! |---|---|
+//! | `a` | adds 1 to the number at a key. As a query, returns the length of the value, or -1 |
+//! | `t`, `b`, `l`, `r` | trap, panic, loop forever, and recurse forever |
+//! | `o`, `p` | return a response that is too long, and one at any pointer and length |
+//! | `s` | passes any pointer and length to a host function |
+//! | `w`, `g` | write this many values of 1 MiB, and log this many lines of 1 MiB |
+//! | `e`, `E` | send this many requests to the own session, and a request to this many unknown sessions |
+//! | `m`, `T` | grow the memory and the table to their limits |
+//! | `h` | stores and returns the number of calls that this instance has served |
 
 use quorate_client::{CallError, CallRejection, Client, SessionEndReason};
 use quorate_core::module::Trap;
@@ -10,12 +23,14 @@ use super::{call, client, command, count_up, hostile_cluster, terms};
 /// An endless loop uses this up in about 0.1 s.
 const FUEL: u64 = 100_000_000;
 
+/// Decodes a little-endian number of up to 8 bytes.
 fn number(bytes: &[u8]) -> u64 {
     let mut whole = [0; 8];
     whole[..bytes.len()].copy_from_slice(bytes);
     u64::from_le_bytes(whole)
 }
 
+/// Encodes a pointer and a length, as an export returns them.
 fn pair(pointer: u32, length: u32) -> Vec<u8> {
     (u64::from(pointer) << 32 | u64::from(length)).to_le_bytes().to_vec()
 }
@@ -23,7 +38,7 @@ fn pair(pointer: u32, length: u32) -> Vec<u8> {
 /// Number of pointer arguments that `hostile.wat` can pass to host functions.
 const POINTER_ARGUMENTS: u8 = 14;
 
-/// Commands with the traps that they cause. Those with an argument first write a key.
+/// Commands with the traps that they cause. The first three write the key `gone` before they trap.
 fn traps() -> Vec<(Vec<u8>, Trap)> {
     let mut traps = vec![
         (command(b't', b"gone"), Trap::Wasm),
@@ -35,7 +50,9 @@ fn traps() -> Vec<(Vec<u8>, Trap)> {
         (command(b'e', &1_000_000u32.to_le_bytes()), Trap::EffectLimit),
         (command(b'a', &[b'k'; 1025]), Trap::WriteLimit),
     ];
+    // The memory starts with 64 pages of 64 KiB.
     let memory_bytes = 64 << 16;
+    // Responses that are empty, or that reach beyond the memory.
     for (pointer, length) in [
         (0, 0),
         (1024, 0),
@@ -48,6 +65,7 @@ fn traps() -> Vec<(Vec<u8>, Trap)> {
     ] {
         traps.push((command(b'p', &pair(pointer, length)), Trap::BadOutcome));
     }
+    // Each pointer argument of the host functions, with ranges that reach beyond the memory.
     for argument in 0..POINTER_ARGUMENTS {
         for (pointer, length) in [(memory_bytes - 1, 2), (0, u32::MAX), (u32::MAX, 1)] {
             let call = [&[argument][..], &u32::to_le_bytes(pointer), &u32::to_le_bytes(length)];
@@ -57,8 +75,10 @@ fn traps() -> Vec<(Vec<u8>, Trap)> {
     traps
 }
 
+/// Returns true if the module has stored `key`.
 async fn has(client: &Client, key: &[u8]) -> bool {
     let answer = client.query_bytes(command(b'a', key)).await.unwrap();
+    // The length of a missing value is -1, which `number` reads as `u64::MAX`.
     number(&answer.answer) != u64::MAX
 }
 
@@ -79,7 +99,8 @@ async fn send_one_after_another(client: &Client) {
     assert!(!has(client, b"gone").await, "writes of a trapped command were kept");
     assert!(!has(client, &1u32.to_le_bytes()).await);
 
-    // Memory and tables stop growing at their limits of 64 MiB and 20 000 elements.
+    // The memory stops growing at its limit of 64 MiB. The table starts with one element and grows by 1000 at a time,
+    // until the next step would exceed its limit of 20 000.
     let pages = call(client, command(b'm', b"")).await.unwrap();
     assert_eq!(number(&pages), 1024);
     let elements = call(client, command(b'T', b"")).await.unwrap();
@@ -97,8 +118,10 @@ async fn send_as_queries(client: &Client) {
     assert!(!has(client, &1u32.to_le_bytes()).await);
 }
 
-/// Sends commands that share log entries and instances. Some store how many commands their instance
-/// has served, so the data of the nodes would differ if the instances did.
+/// Sends many commands at once, so that they share log entries, and with them WebAssembly instances.
+///
+/// All nodes must replace their instance at the same commands. To test this, `h` stores how many calls its instance has
+/// served. A node that used its instances differently would end up with different data.
 async fn send_at_once(clients: &[Client]) {
     let mut sent = Vec::new();
     for client in clients {
@@ -123,8 +146,8 @@ async fn flood_the_log(cluster: &Cluster, client: &Client) {
     }
     for id in cluster.ids() {
         let log = cluster.log(id);
-        // 4 KiB of escape characters have 24 KiB in the log, and a burst may have 640 KiB. All 1200
-        // lines would have 29 MiB.
+        // A node shortens each line to 4 KiB, and escaping turns that into 24 KiB. So all 1200 lines would take
+        // 29 MiB. The rate limit, which allows bursts of 640 KiB, must have dropped most of them.
         assert!(log.len() < 8 << 20, "node {id} has logged {} bytes", log.len());
         assert!(!log.contains('\u{1b}'), "node {id} has logged an escape character");
         assert!(log.contains("module panicked: \\u{1b}[31mred\\u{a}"), "node {id}");
@@ -136,7 +159,7 @@ async fn flood_the_log(cluster: &Cluster, client: &Client) {
 async fn flood_the_session(client: &Client) {
     let many = command(b'e', &6_000u32.to_le_bytes());
     assert_eq!(call(client, many.clone()).await, Ok(Vec::new()));
-    // The session ends with this command, which may be answered.
+    // The second command ends the session. If its response still arrives, the next command shows the end.
     let last = client.call_bytes(many).await;
     let ended = match last {
         Ok(_) => client.call_bytes(command(b'a', b"x")).await.unwrap_err(),

@@ -1,4 +1,4 @@
-//! Nodes compile a module while they serve.
+//! Deploys a module that is slow to compile. Meanwhile, commands must be answered, and no election may happen.
 
 use std::time::Instant;
 
@@ -7,7 +7,8 @@ use tokio::sync::oneshot;
 
 use super::{HOSTILE, ModuleFile, client, count_up, hostile_cluster, terms};
 
-/// The hostile module, with functions that take long to compile.
+/// Returns the module `hostile.wat`, with more functions that are slow to compile: one with a large jump table, a
+/// long one, many short ones, and one with nested loops.
 fn slow_to_compile() -> Vec<u8> {
     let targets: String = (0..8_000).map(|n| format!(" {}", n % 8)).collect();
     let dispatch = format!(
@@ -41,7 +42,8 @@ fn nested_loops(count: usize) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn commands_continue_while_a_module_is_compiled() {
-    let cluster = hostile_cluster(1_000_000).await;
+    let fuel_per_command = 1_000_000;
+    let cluster = hostile_cluster(fuel_per_command).await;
     let before = terms(&cluster).await;
     let connected = client(&cluster).connect().await.unwrap();
     let (stop, stopped) = oneshot::channel();

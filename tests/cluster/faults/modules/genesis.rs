@@ -1,4 +1,4 @@
-//! A node whose first module cannot be used.
+//! Starts a node whose first module, `genesis.module` in its configuration, cannot be used.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ fn serve(binary: &Path, folder: &Path, module: &Path) -> Output {
         module.display()
     );
     fs::write(&config, text).unwrap();
-    // Settings for the tests must not change the node.
+    // Clear the environment, because its variables could override the node's configuration.
     let mut command = Command::new(binary);
     command.env_clear().args(["serve", "--config"]).arg(&config).output().unwrap()
 }
@@ -30,6 +30,7 @@ fn unusable_module_is_reported_before_the_data_directory_is_created() {
     let folder = tempfile::tempdir().unwrap();
     let source = ModuleFile::new(HOSTILE.as_bytes());
     let missing = folder.path().join("missing.wasm");
+    // WebAssembly as text, a missing file, an endless file, and a directory.
     for (path, expected) in [
         (&*source.path, "(module-text)"),
         (&missing, "missing.wasm"),

@@ -1,20 +1,23 @@
-//! Slow queries do not delay commands.
+//! Tests that a slow query does not delay commands.
+//!
+//! In the module `hostile.wat`, the query `l` loops forever, and the command `a` increments a counter.
 
 use quorate_core::module::Trap;
 
 use super::commands::trap_of_query;
 use super::{call, client, command, hostile_cluster, terms};
 
-/// More commands than can be answered between sending a query and its start. If more are answered
-/// before the query ends, it did not block them.
+/// A few commands can be answered before a query has even started. If more than this many are answered
+/// before the query ends, the query did not block them.
 const COMMANDS_DURING_QUERY_MIN: u64 = 12;
-/// On a busy computer, few commands may be answered during one query.
+/// On a busy machine, few commands may be answered during one query.
 const ATTEMPTS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn commands_are_answered_while_a_query_runs_to_its_deadline() {
-    let cluster = hostile_cluster(1_000_000).await;
+    let fuel_per_command = 1_000_000;
+    let cluster = hostile_cluster(fuel_per_command).await;
     let before = terms(&cluster).await;
     let slow = client(&cluster).connect().await.unwrap();
     let fast = client(&cluster).connect().await.unwrap();

@@ -44,7 +44,7 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
         &[format!("https://{address}"), token, format!("{keys}/ca.crt")],
     );
 
-    // The programs have closed all their sessions.
+    // The programs have closed all their sessions: five in TypeScript, and eight in Python.
     let metrics = cluster.metrics(node).await.unwrap();
     assert_eq!(metrics.get("quorate_sessions_closed_total{reason=\"closed-by-client\"}"), 5 + 8);
     assert_eq!(cluster.sessions().await.unwrap(), 0);
@@ -87,11 +87,13 @@ fn serve(status: u16, body: &'static str) -> String {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let response = format!("{head}\r\n\r\n{body}");
-            // Fails if the client has given up.
+            // The thread's result is ignored, because it fails only if the client has given up.
             std::thread::spawn(move || {
                 let mut reader = BufReader::new(&stream);
+                // Skip the head of the request, up to its empty line.
                 (&mut reader).lines().map_while(Result::ok).find(String::is_empty);
                 (&stream).write_all(response.as_bytes())?;
+                // Read until the client closes. Closing with unread bytes would reset the connection.
                 io::copy(&mut reader, &mut io::sink())
             });
         }
@@ -107,15 +109,18 @@ fn generated_clients_say_not_applied_only_if_it_is_certain() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     // This is the client's end of a connection. Its port refuses connections, and no other server can take it.
     let closed = std::net::TcpStream::connect(silent.local_addr().unwrap()).unwrap();
-    // A closed port, a proxy's own error, a node that has not applied this attempt, a refusal, and a silent server.
     let urls = [
         format!("http://{}", closed.local_addr().unwrap()),
+        // An error of a proxy, and not of a node.
         serve(504, r#"{"message":"timeout","applied":"no"}"#),
+        // A node has not applied this attempt, but knows nothing about earlier ones.
         serve(
             503,
             r#"{"type":"urn:quorate:unavailable","applied":"unknown","attempt":"not-applied"}"#,
         ),
+        // A node refuses the command.
         serve(400, r#"{"type":"urn:quorate:invalid-payload","applied":"no"}"#),
+        // A server that never answers.
         url(&silent),
     ];
     project.generate("client", &prebuilt("counter"), &[]);

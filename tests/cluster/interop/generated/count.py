@@ -1,4 +1,7 @@
-"""Adds 1 for each byte of the input, with both clients in turn, and prints the total."""
+"""For each byte of standard input, adds 1 to the module `counter`, and prints the total. ../generated.rs starts it.
+
+The arguments are the URLs of the cluster. The blocking client and the one for asyncio take turns.
+"""
 
 import asyncio
 import sys

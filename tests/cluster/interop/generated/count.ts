@@ -1,4 +1,6 @@
-// Adds 1 for each byte of the input, and prints the total.
+// For each byte of standard input, adds 1 to the module `counter`, and prints the total. ../generated.rs starts it.
+//
+// The arguments are the URLs of the cluster.
 
 import { readSync } from "node:fs";
 import { Counter } from "./client";

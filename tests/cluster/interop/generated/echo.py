@@ -1,4 +1,6 @@
-"""Helpers for the programs of random modules."""
+"""Helpers for the programs that random.rs writes. They call a module that returns its input, through clients that
+were generated from random schemas. The argument is the URL of a node.
+"""
 
 import inspect
 import sys
@@ -13,7 +15,11 @@ def same(actual: object, expected: object) -> None:
 
 
 def call_unnamed(client: Any, commands: list[Any]) -> None:
-    """Calls the last commands and queries, whose names the generator has chosen."""
+    """Calls each of `commands`, a list of `[name, fields]`, as a command and as a query.
+
+    The generator changes names that Python does not allow. So methods and parameters are found by their position:
+    these methods are the last ones of their class. Each field gets its position as its value.
+    """
     for owner in (client, client.query):
         methods = [member for member in vars(type(owner)).values() if inspect.isfunction(member)]
         for method, (_, fields) in zip(methods[-len(commands) :], commands, strict=True):

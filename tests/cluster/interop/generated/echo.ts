@@ -1,9 +1,11 @@
-// Helpers for the programs of random modules.
+// Helpers for the programs that random.rs writes. They call a module that returns its input, through clients that
+// were generated from random schemas. The argument is the URL of a node.
 
 import { deepStrictEqual } from "node:assert";
 
 export const same: (actual: unknown, expected: unknown) => void = deepStrictEqual;
 
+/** The client class among the exports of a generated file. Only it has the command `echo0`. */
 type ClientOf<File> = Extract<File[keyof File], new (url: string) => { echo0: unknown }>;
 
 /** Returns a client of the class that a file exports, whatever its name. */
@@ -12,7 +14,12 @@ export function connect<File extends object>(file: File): InstanceType<ClientOf<
   return new Client(process.argv[2]);
 }
 
-/** Calls the methods of these commands and queries, whose names the generator has chosen. */
+/**
+ * Calls each of `commands`, a list of `[name, fields]`, as a command and as a query.
+ *
+ * The generator may have changed a name, so a method is found by the URL path in its source. Each field gets its
+ * position as its value.
+ */
 export async function callUnnamed(
   client: { query: object },
   commands: [string, string[]][],

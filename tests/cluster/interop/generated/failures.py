@@ -1,4 +1,8 @@
-"""Checks `applied` after failures. The arguments are the URLs of servers that fail."""
+"""Checks the field `applied` of errors, which may be "no" only if the command has certainly not taken effect.
+
+The arguments are the URLs of five servers in connections.rs: a closed port, a proxy that times out, a node that has
+not applied this attempt, one that refuses the payload, and one that never answers.
+"""
 
 import asyncio
 import sys
@@ -6,6 +10,8 @@ import sys
 from client import AsyncCounter, Counter, QuorateError
 
 closed, proxy, busy, refusing, silent = sys.argv[1:]
+# A caller's own idempotency key may have been used before, and a proxy may have sent the request to another node.
+# In both cases, even a refusal leaves the outcome unknown.
 for urls, key, expected in [
     ([closed, refusing], None, "invalid-payload no"),
     ([closed], "used-before", "timeout unknown"),

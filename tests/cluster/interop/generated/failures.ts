@@ -1,10 +1,14 @@
-// Checks `applied` after failures. The arguments are the URLs of servers that fail in one way each.
+// Checks the field `applied` of errors, which may be "no" only if the command has certainly not taken effect.
+//
+// The arguments are the URLs of five servers in connections.rs: a closed port, a proxy that times out, a node that has
+// not applied this attempt, one that refuses the payload, and one that never answers.
 
 import { deepStrictEqual as same } from "node:assert";
 import { Counter, type Options } from "./client";
 
 const [closed = "", proxy = "", busy = "", refusing = "", silent = ""] = process.argv.slice(2);
 
+/** Sends a command that fails, and returns the error's `type` and `applied`. */
 function failure(urls: string[], options: Options = {}, amount = 1): Promise<unknown> {
   const call = new Counter(urls).add(amount, { timeout: 1000, ...options });
   return call.catch(({ type, applied }) => `${type} ${applied}`);
@@ -14,6 +18,7 @@ async function main(): Promise<void> {
   const patient = { timeout: 60_000 };
   const cases: [Promise<unknown>, string][] = [
     [failure([closed, refusing], patient), "invalid-payload no"],
+    // An earlier call with the caller's own idempotency key may have taken effect.
     [failure([closed], { key: "used-before" }), "timeout unknown"],
     [failure([proxy]), "timeout unknown"],
     // A proxy may have sent the request to another node before.

@@ -1,4 +1,7 @@
-"""Prints each answer of a live query, and the error that ends it, with both clients."""
+"""Prints each answer of a live query of the module kv, and the error that ends it. live.rs checks these lines.
+
+The arguments are the URLs of the nodes. The blocking client and the one for asyncio run at the same time.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,6 @@
-// Prints each answer of a live query, and the error that ends it.
+// Prints each answer of a live query of the module kv, and the error that ends it. live.rs checks these lines.
+//
+// The arguments are the URLs of the nodes.
 
 import { Kv } from "./client";
 

@@ -40,7 +40,8 @@ async def main() -> None:
     calls = [counter.add(1 if key % 100 else -1) for key in range(CALLS)]
     results = await asyncio.gather(*calls, return_exceptions=True)
     added = [total for total in results if type(total) is int]
-    assert added == list(range(before + CALLS + 1, before + 2 * CALLS - 2))
+    first = before + CALLS + 1
+    assert added == list(range(first, first + CALLS - 3))
 
     # Without an order, each command still takes effect once.
     unordered = AsyncCounter(*sys.argv[1:], ordered=False)
@@ -48,7 +49,10 @@ async def main() -> None:
 
 
 def fork_and_threads() -> None:
-    """Equal commands of a parent, its child and its threads must not be taken for repeats."""
+    """Checks that equal commands of a parent, its forked child and its threads are not taken for repeats.
+
+    The child inherits a client that has already sent commands, and with it the state from which it numbers them.
+    """
     counter = Counter(*sys.argv[1:])
     before = [counter.add(1) for _ in range(3)][-1]
 

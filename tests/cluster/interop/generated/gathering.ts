@@ -42,7 +42,7 @@ async function main(): Promise<void> {
     keys.slice(3).map((key) => before + CALLS + key - 2),
   );
 
-  // Neither does an idempotency key that was used for another command, and it costs the later commands no time.
+  // Every second command reuses the idempotency key of a different command. It fails without delaying the others.
   const reused = keys.map((key) => counter.add(2, key % 2 ? { key: `ts-${key}` } : {}).catch(failure));
   const failures = (await Promise.all(reused)).filter((total) => typeof total === "string");
   same(failures, Array(CALLS / 2).fill("key-used no"));

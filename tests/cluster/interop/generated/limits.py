@@ -1,4 +1,7 @@
-"""Checks the client of `shop` without `--exact`: null and flattened keys can be sent."""
+"""Checks that a client that was generated without `--exact` can send null, and the keys of a flattened map.
+
+values.rs starts it with the URL of a node. The module `shop` returns each command as its response.
+"""
 
 import sys
 

@@ -1,4 +1,7 @@
-// Checks the client of `shop` without `--exact`: a number arrives as it is, or the call fails.
+// Checks a client that was generated without `--exact`, and so has `number` for wide integers. A number must arrive
+// unchanged, or the call must fail.
+//
+// values.rs starts it with the URL of a node. The module `shop` returns each command as its response.
 
 import { rejects, deepStrictEqual as same } from "node:assert";
 import { Shop } from "./shop";

@@ -1,4 +1,4 @@
-"""Checks live queries and token functions.
+"""Checks live queries of the module kv, and clients that get their token from a function. live.rs starts it.
 
 The arguments are the URL of a node, a token for it, and the URL of a server that never answers.
 """
@@ -15,6 +15,7 @@ url, token, stalled = sys.argv[1:]
 
 
 def failure(call: Callable[[], object]) -> str:
+    """Returns the type of the call's error and whether the call was applied, as in "timeout no"."""
     try:
         call()
     except QuorateError as error:
@@ -26,6 +27,7 @@ def signed_out() -> str:
     raise RuntimeError("signed out")
 
 
+# A live query follows changes, and another thread can close it.
 kv = Kv(url, token=token)
 live = kv.live.get(key="c")
 assert next(live) is None
@@ -34,6 +36,7 @@ assert next(live) == "1"
 threading.Timer(0.1, live.close).start()
 assert list(live) == []
 
+# After a timeout at the silent server, the same query goes on at the node.
 late = Kv(stalled, url, token=token, timeout=3).live.get(key="c")
 assert failure(lambda: next(late)) == "timeout no"
 assert next(late) == "1"
@@ -43,6 +46,7 @@ malformed = kv.live.get(key=cast("str", 5))
 assert failure(lambda: next(malformed)) == "invalid-payload no"
 malformed.close()
 
+# If a token is refused, the client asks its function for another one, but only once for each call.
 tokens = ["expired", token, "wrong", "wrong", token]
 renewing = Kv(url, token=lambda: tokens.pop(0))
 renewing.set(key="c", value="2")

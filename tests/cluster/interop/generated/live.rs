@@ -1,4 +1,7 @@
-//! Live queries and token functions of generated clients.
+//! Tests the live queries of generated clients under faults, and clients that get their token from a function.
+//!
+//! A *live query* gets a new answer whenever its data changes, over a stream of server-sent events. The module is kv,
+//! and the programs in TypeScript and Python are in this directory.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -14,10 +17,11 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 use super::project::{Project, prebuilt};
 use super::{Programs, urls};
 
-/// The Raft address that other nodes cannot reach.
+/// The Raft address of the node that is cut off, if there is one. [`relay`] ends all connections to it.
 static CUT_OFF: Mutex<Option<SocketAddr>> = Mutex::new(None);
 
-/// Forwards connections to `node`, unless it is cut off.
+/// Starts a TCP proxy in front of the Raft address `node`, and returns the address of the proxy. It forwards bytes
+/// unless that node is cut off.
 fn relay(node: SocketAddr) -> anyhow::Result<SocketAddr> {
     let copy = move |mut from: &TcpStream, mut to: &TcpStream| {
         let mut bytes = [0; 4096];
@@ -45,7 +49,7 @@ fn relay(node: SocketAddr) -> anyhow::Result<SocketAddr> {
     Ok(address)
 }
 
-/// Starts a server whose streams have comments, but never an answer. Returns its URL.
+/// Starts a server whose streams stay alive with empty comment lines (`:`), but never have an answer. Returns its URL.
 fn serve_only_comments() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -79,6 +83,7 @@ async fn wait_until_live(cluster: &Cluster, node: NodeId) {
     wait_for("the node serves live queries", refuses).await.unwrap();
 }
 
+/// Sets the key `a`, which the programs follow.
 async fn set(cluster: &mut Cluster, value: &str) {
     let leader = cluster.wait_for_leader().await.unwrap();
     let body = format!(r#"{{"key":"a","value":"{value}"}}"#);
@@ -99,6 +104,7 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
             "killed leader" => cluster.wait_for_leader().await.unwrap(),
             _ => cluster.follower().await.unwrap(),
         };
+        // The clients start at the node that will fail.
         let mut urls = urls(&cluster);
         urls.rotate_left(cluster.ids().iter().position(|id| *id == node).unwrap());
         set(&mut cluster, "before").await;
@@ -121,11 +127,13 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
         cluster.wait_until_ready(node).await.unwrap();
     }
 
-    // A new cluster has a lower log index, like one that was restored from an old snapshot.
+    // Give the clients one node of this cluster, and one of a new cluster. The new one has a lower log index, as if it
+    // were restored from an old snapshot. When the first node dies, the clients must refuse to go back in time.
     let older = Settings { nodes: 1, http: true, ..Settings::default() };
     let older = Cluster::start_with(older).await.unwrap();
     wait_until_live(&cluster, cluster.ids()[0]).await;
     let programs = Programs::run(project, &[urls(&cluster).remove(0), urls(&older).remove(0)]);
+    // The key still has the name of the last fault as its value.
     expect_from_all(&programs, "cut off");
     cluster.kill_node(cluster.ids()[0]).unwrap();
     expect_from_all(&programs, "error older-data");
@@ -152,6 +160,7 @@ async fn clients_agree_with_a_model_under_delays_losses_and_changing_queries() {
         Cluster::start_with(Settings { http: true, ..Settings::default() }).await.unwrap();
     project.generate("client", &prebuilt("kv"), &[]);
     project.copy(&["model.ts", "model.py", "relay.js"]);
+    // `relay.js` puts a faulty proxy in front of each node, and prints their URLs.
     let mut relays = project.command("relay.js");
     let (_relays, mut lines) = Process::with_output(relays.arg(&seed).args(urls(&cluster)));
     let arguments = format!("{seed} {}", lines.next().unwrap().unwrap());

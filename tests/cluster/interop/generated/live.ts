@@ -1,10 +1,12 @@
-// Checks live queries and token functions. The arguments are the URL of a node, a token for it, and the
-// URL of a server that never sends an answer.
+// Checks live queries of the module kv, and clients that get their token from a function. live.rs starts it.
+//
+// The arguments are the URL of a node, a token for it, and the URL of a server that never sends an answer.
 
 import { rejects, deepStrictEqual as same } from "node:assert";
 import Kv from "./client";
 
 const [url = "", token = "", stalled = ""] = process.argv.slice(2);
+/** All requests of the clients, which the wrapper of `fetch` records. `key` is a command's idempotency key. */
 const requests: { url: string; key: string | null; signal: AbortSignal | null | undefined }[] = [];
 const plainFetch = fetch;
 globalThis.fetch = (target, request) => {
@@ -13,45 +15,50 @@ globalThis.fetch = (target, request) => {
   return plainFetch(target, request);
 };
 
-/** Returns the numbers of all live streams so far, and of the open ones. */
-function streams(): number[] {
+/** Returns how many streams for live queries were opened so far, and how many of them are still open. */
+function streams(): { total: number; open: number } {
   const all = requests.filter((request) => request.url.endsWith("/v1/live"));
-  return [all.length, all.filter(({ signal }) => !signal?.aborted).length];
+  return { total: all.length, open: all.filter(({ signal }) => !signal?.aborted).length };
 }
 
 async function shareOneConnection(kv: Kv): Promise<void> {
   const all = Array.from({ length: 64 }, () => kv.live.get({ key: "a" }));
   const next = () => Promise.all(all.map(async (live) => (await live.next()).value));
   same(await next(), Array(64).fill(null));
-  same(streams(), [1, 1]);
+  same(streams(), { total: 1, open: 1 });
 
-  // The first loop that wakes sees the new answers of all others.
+  // When the first query gets its new answer, `latest` of all others must already have it too.
   const seen = all[0]?.next().then(() => all.map((live) => live.latest));
   await kv.set({ key: "a", value: "1" });
   same(await seen, Array(64).fill("1"));
 
-  // A query that is too large fails alone. The new stream repeats no answer, and old answers are skipped.
+  // Two more queries replace the stream. One of them is too large, and fails alone.
   const [small, large] = ["b", "b".repeat(4 << 20)].map((key) => kv.live.get({ key }));
   const refusal = rejects(Promise.resolve(large?.next()), { type: "too-large" });
   same((await Promise.all([small?.next(), refusal]))[0]?.value, null);
   await small?.return();
+
+  // Query 0 has read "1", and must not get it again from the new stream. Query 1 has not read it, and skips it.
   const changed = all[0]?.next();
   await kv.set({ key: "a", value: "2" });
   same((await changed)?.value, "2");
   same((await all[1]?.next())?.value, "2");
-  same(streams()[1], 1);
+  same(streams().open, 1);
 
+
+  // Ending all queries wakes a waiting reader, and closes the stream.
   const waiting = all[0]?.next();
   await Promise.all(all.map((live) => live.return()));
   same((await waiting)?.done, true);
-  same(streams()[1], 0);
+  same(streams().open, 0);
 }
 
+/** A client can have 256 live queries, in four streams. One more fails alone. */
 async function failOnlyBeyondTheLimit(kv: Kv): Promise<void> {
   const all = Array.from({ length: 256 }, (_, at) => kv.live.get({ key: `key-${at}` }));
   const answers = Promise.all(all.map(async (live) => (await live.next()).value));
   await rejects(kv.live.get({ key: "b" }).next(), { type: "too-many-live-queries" });
-  same([await answers, streams()[1]], [Array(256).fill(null), 4]);
+  same([await answers, streams().open], [Array(256).fill(null), 4]);
   await Promise.all(all.map((live) => live.return()));
 }
 
@@ -69,6 +76,7 @@ async function reportErrors(kv: Kv): Promise<void> {
   same(events, [true, "invalid-payload"]);
 }
 
+/** After a refused token, a call is repeated once, with a new token and the same idempotency key. */
 async function askAgainForTokens(): Promise<void> {
   const asked: boolean[] = [];
   const renewing = async (wasRefused: boolean) => {
@@ -93,6 +101,7 @@ async function askAgainForTokens(): Promise<void> {
   await rejects(failing.delete({ key: "b" }), { type: "no-token", applied: "no" });
 }
 
+/** Each new query replaces the stream. That must not keep the client at a server that never answers. */
 async function leaveStalledNodeWhileQueriesChange(): Promise<void> {
   const kv = new Kv([stalled, url], { token });
   const changing = setInterval(

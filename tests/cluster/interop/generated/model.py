@@ -29,30 +29,30 @@ def token() -> str:
     return "any"
 
 
-def step_of(entries: list[Entry], least: int) -> int:
-    """Returns the step of an answer. Checks that it has exactly the data of this step, which is at least `least`."""
+def step_of(entries: list[Entry], min_step: int) -> int:
+    """Returns the step of an answer, which must be at least `min_step`. Checks that it has that step's data."""
     steps = sorted((int(entry["value"]) for entry in entries), reverse=True)
     step = steps[0] if steps else 0
-    assert steps == list(range(step, 0, -1))[:KEYS] and step >= least, (steps, least)
+    assert steps == list(range(step, 0, -1))[:KEYS] and step >= min_step, (steps, min_step)
     return step
 
 
 def follow_blocking() -> None:
     """Follows the data with the blocking client until the last step."""
-    least = 0
+    min_step = 0
     for answer in Kv(*urls, token=token, timeout=200).live.range(start=prefix, end=prefix + "x"):
-        least = step_of(answer["entries"], least) + 1
-        if least > STEPS:
+        min_step = step_of(answer["entries"], min_step) + 1
+        if min_step > STEPS:
             return
     raise AssertionError("the loop has ended")
 
 
 async def follow(reader: AsyncKv, name: int) -> None:
     """Follows the data until the last step. Each `name` gives a different query with the same answer."""
-    least = acknowledged
+    min_step = acknowledged
     async for answer in reader.live.range(start=prefix, end=f"{prefix}x{name}"):
-        least = step_of(answer["entries"], least) + 1
-        if least > STEPS:
+        min_step = step_of(answer["entries"], min_step) + 1
+        if min_step > STEPS:
             return
     raise AssertionError("the loop has ended")
 

@@ -15,12 +15,12 @@ const [seed = "", ...urls] = process.argv.slice(2);
 const prefix = `ts-${seed}/`;
 const sleep = (time: number) => new Promise((resolve) => setTimeout(resolve, time));
 
-let state = (Number(seed) % 2147483646) + 1;
+let randomState = (Number(seed) % 2147483646) + 1;
 
 /** Returns a random integer below `limit`, from the seed (the Park-Miller generator). */
 function below(limit: number): number {
-  state = (state * 48271) % 2147483647;
-  return state % limit;
+  randomState = (randomState * 48271) % 2147483647;
+  return randomState % limit;
 }
 
 /** Returns the arguments of a query. Each `name` gives a different query with the same answer. */
@@ -53,12 +53,12 @@ let acknowledged = 0;
 
 /** Follows a live query until the last step, or until `signal` aborts it. */
 async function follow(name: number, signal?: AbortSignal): Promise<void> {
-  let least = acknowledged;
+  let minStep = acknowledged;
   for await (const answer of reader.live.range(range(name), { signal, timeout: Infinity })) {
     const step = stepOf(answer);
-    // This checks `step >= least`. A failure prints the query's name and both steps.
-    same([name, Math.max(step, least)], [name, step]);
-    least = step + 1;
+    // This checks `step >= minStep`. A failure prints the query's name and both steps.
+    same([name, Math.max(step, minStep)], [name, step]);
+    minStep = step + 1;
     if (step === STEPS) return;
   }
 }
@@ -66,7 +66,7 @@ async function follow(name: number, signal?: AbortSignal): Promise<void> {
 /** Sends all steps through the store that the hooks for React use, without waiting for each response. */
 async function write(): Promise<void> {
   const shown = store.query(writer.live.range, range(0));
-  const leave = shown.subscribe(() => {});
+  const unsubscribe = shown.subscribe(() => {});
   const send = async (step: number) => {
     const expected = step > KEYS ? String(step - KEYS) : null;
     const args = { key: prefix + (step % KEYS), expected, value: String(step) };
@@ -84,7 +84,7 @@ async function write(): Promise<void> {
     if (below(4) === 0) await sleep(below(200));
   }
   await Promise.all(calls);
-  leave();
+  unsubscribe();
   store.close();
 }
 

@@ -1,4 +1,4 @@
-//! nginx with its default settings, in front of all nodes.
+//! Starts nginx with its default settings, as a load balancer in front of the HTTP API of all nodes.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -16,7 +16,7 @@ impl Nginx {
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let server = |id| format!("server {};", cluster.http_address(id));
         let servers: String = cluster.ids().into_iter().map(server).collect();
-        // Apart from the proxy itself, these only keep nginx in one process and one directory.
+        // Apart from `upstream` and `server`, the settings only keep nginx in one process and one directory.
         let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
         let paths = paths.map(|kind| format!("{kind}_temp_path {kind};")).concat();
         let configuration = format!(

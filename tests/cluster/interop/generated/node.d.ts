@@ -1,4 +1,4 @@
-// The parts of Node.js that the programs use.
+// The types of those parts of Node.js that the test programs in this directory use, so that tsc needs no `@types/node`.
 
 declare const process: { argv: string[]; on(event: "exit", listener: () => void): void };
 

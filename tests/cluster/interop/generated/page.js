@@ -1,9 +1,13 @@
-// Opens streams in a page of a node with the module kv. `client.js` is a CommonJS module.
+// Opens more streams in Chromium than the browser has connections for one host. The extra streams must fail at once,
+// and other calls must still work. connections.rs starts it.
+//
+// The arguments are the URL of a node with the module kv, and the path of Chromium.
 
 const { deepStrictEqual } = require("node:assert");
 const { readFileSync } = require("node:fs");
 const { chromium } = require("playwright-core");
 
+/** Runs in the browser. `source` is the generated client, as a CommonJS module. */
 async function inPage([source, url]) {
   const exports = {};
   new Function("exports", source)(exports);
@@ -38,7 +42,9 @@ async function main() {
   });
   try {
     const page = await browser.newPage();
+    // Any document of the node gives the page the node's origin.
     await page.goto(`${url}/v1/schema`);
+    // A browser has six connections for a host, and the client leaves one free for calls.
     const opened = [...Array(5).fill("open"), ...Array(3).fill("too-many-streams")];
     const result = await page.evaluate(inPage, [readFileSync("client.js", "utf8"), url]);
     deepStrictEqual(result, [opened, "1", 20]);

@@ -1,7 +1,7 @@
 //! Tests how the generated clients route calls to the partitions of a service.
 //!
-//! A client hashes the key of a call to choose a partition, and names the expected place of that cluster in the
-//! header `Quorate-Place`. The checks are in the programs in `partitions/`, for TypeScript and Python.
+//! A client hashes the key of a call to choose a partition, and names the partition that it expects in the
+//! header `Quorate-Place`, as in `2 of 3`. The checks are in the programs in `partitions/`, for TypeScript and Python.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -69,7 +69,7 @@ async fn clients_reach_the_right_partition_and_a_wrong_list_is_refused() {
     project.copy(&["partitions/real.ts", "partitions/real.py"]);
     project.generate("bank", &module, &[]);
 
-    // Start three clusters, and give each its place, as a deployment would.
+    // Start three clusters, and tell each which partition it is, as a deployment would.
     let mut clusters = Vec::new();
     for partition in 1..=3 {
         let settings =

@@ -1,4 +1,11 @@
-//! Random schemas in the forms that schemars writes, and values of their types.
+//! Draws random schemas in the forms that schemars writes, and values of their types.
+//!
+//! `values.rs` generates clients from each schema, and runs programs that send these values to a module that echoes
+//! them. The names and texts are awkward on purpose: keywords, names that the clients use themselves, and characters
+//! that need escaping.
+//!
+//! `is_exact` says that a client was generated with `--exact`. It then has `bigint` for wide integers in TypeScript,
+//! and precise types for tuples and flattened fields.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -9,17 +16,20 @@ const NAMES: &str = "a|id|a-b|a_b|aB|A B|class|from|None|self|new|default|constr
     __proto__|__class__|_x|2fa|7|größe|名前|e\u{301}|+|-|a/b|a?b#c|50%|\"|'|\\|a\nb|\u{2028}|${x}|\
     open|send|call|ask|query|live|session|stream|requests|close-session|run|extra|value|args|options|\
     idempotency_key|list|dict|tuple|str|property|cast|typing|builtins|job|length";
+/// Names of types, most of which clash with a name in one of the languages.
 const TYPE_NAMES: &str = "Job|job|Date|Map|Set|Object|Array|Record|Promise|Error|Options|Response|\
     Request|Command|AbortSignal|ClusterLink|JsonShape|BigInt|Number|JSON|URL|T|string|any|class|\
     default|list|int|None|Any|Literal|Self|ABSENT|ValueError|TimeoutError|_Link|__Private|Quorate|\
     Page<Job>|Page_Job_|a/b~c|50%|Größe|2fa|Array_|DateClient|AsyncDate|NonNullable|undefined";
 const MODULE_NAMES: &str = "shop|date|map|object|promise|quorate|any|none|2fa|url|job";
+/// Descriptions and string values. The first is empty.
 const TEXTS: &str = "|plain|*/ /*|\"\"\"|ends with \"|\\|\\u0041|a\nb|a\rb|\0|type: x|mypy: x|\
     @ts-expect-error|\u{2028}|😀|9007199254740993|\": 9007199254740993, \"|${x}`";
 const FLOATS: [f64; 10] =
     [0.0, -0.0, 5.0, 0.1, -1.5e-7, 1e16, 1.2345678901234567e19, 1e21, f64::MAX, 5e-324];
 /// JavaScript represents all integers up to this one.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
+/// The number of named types in a schema.
 const TYPES: usize = 10;
 
 #[derive(Clone)]
@@ -37,15 +47,17 @@ enum Type {
     /// `serde_json::Value`.
     Any,
     Constant(&'static str),
+    /// A reference to the named type at this position.
     Named(usize),
     Option(Box<Type>),
     List(Box<Type>),
     Tuple(Vec<Type>),
     Map(Box<Type>),
     Struct(Vec<Field>),
-    /// The keyword, and the variants.
+    /// The keyword `oneOf` or `anyOf`, and the variants.
     Enum(&'static str, Vec<Type>),
-    /// A struct or the name of one, with flattened enums and perhaps a flattened map.
+    /// A struct with `#[serde(flatten)]`. The parts are its own fields (a `Struct`, or a `Named` one), the flattened
+    /// enums, and the type of the values of a flattened map, if it has one.
     Flattened(Box<Type>, Vec<Type>, Option<Box<Type>>),
 }
 
@@ -68,7 +80,7 @@ impl Literal {
         Self::new(&json, &json)
     }
 
-    /// The brackets are those of Python.
+    /// Returns a list, tuple or object. The brackets are those for Python, and a tuple is an array in TypeScript.
     fn join(items: impl IntoIterator<Item = Self>, [open, close]: [char; 2]) -> Self {
         let items = items.into_iter().map(|item| (item.typescript + ", ", item.python + ", "));
         let (typescript, python): (String, String) = items.unzip();
@@ -107,32 +119,35 @@ impl Module {
         let mut module =
             Self { random, name: "", type_names: vec![], types: vec![], commands: vec![] };
         module.name = module.pick(MODULE_NAMES);
-        module.type_names = module.different(TYPE_NAMES, TYPES);
+        module.type_names = module.distinct_words(TYPE_NAMES, TYPES);
         for _ in 0..TYPES {
             let ty = module.definition();
             module.types.push(ty);
         }
-        for name in module.different(NAMES, 12) {
-            let mut fields = module.different(NAMES, 4);
+        for name in module.distinct_words(NAMES, 12) {
+            let mut fields = module.distinct_words(NAMES, 4);
             fields.sort_unstable();
             module.commands.push((name, fields));
         }
         module
     }
 
+    /// Draws a number from 0 to `limit - 1`.
     fn below(&mut self, limit: usize) -> usize {
         self.random.next_u32() as usize % limit
     }
 
     fn pick(&mut self, words: &'static str) -> &'static str {
-        self.different(words, 1)[0]
+        self.distinct_words(words, 1)[0]
     }
 
-    fn different(&mut self, words: &'static str, count: usize) -> Vec<&'static str> {
+    /// Draws `count` different words from a list with `|` between them.
+    fn distinct_words(&mut self, words: &'static str, count: usize) -> Vec<&'static str> {
         let mut words: Vec<_> = words.split('|').collect();
         (0..count).map(|_| words.swap_remove(self.below(words.len()))).collect()
     }
 
+    /// Draws a type for each name. About a third of the fields are optional.
     fn fields(&mut self, names: &[&'static str]) -> Vec<Field> {
         // TypeScript finds these in every object, so they cannot be left out.
         let is_inherited = |name| ["constructor", "toString"].contains(name);
@@ -142,13 +157,15 @@ impl Module {
             .collect()
     }
 
+    /// Draws a named type: mostly a struct, or an enum in one of serde's representations.
     fn definition(&mut self) -> Type {
-        let names = self.different(NAMES, 8);
-        let variant = |name, content| Type::Struct(vec![(name, content, true)]);
+        let names = self.distinct_words(NAMES, 8);
+        let one_field = |name, content| Type::Struct(vec![(name, content, true)]);
+        // Draws an internally tagged enum with these variants. About half of them have one field besides the tag.
         let tagged = |module: &mut Self, tag, names: &[&'static str]| {
             let variants = names.iter().map(|name| {
-                let count = module.below(2);
-                let mut fields = module.fields(&[*name][..count]);
+                let has_field = module.below(2) == 1;
+                let mut fields = if has_field { module.fields(&[*name]) } else { Vec::new() };
                 fields.push((tag, Type::Constant(name), true));
                 Type::Struct(fields)
             });
@@ -157,50 +174,58 @@ impl Module {
         let wide = || Type::Integer { is_signed: false, bits: 64 };
         match self.below(10) {
             0 | 1 => Type::Struct(self.fields(&names[..4])),
+            // Externally tagged.
             2 => {
                 let mut variants = vec![Type::Constant(names[0])];
-                variants.extend(names[1..4].iter().map(|name| variant(*name, self.ty(2))));
+                variants.extend(names[1..4].iter().map(|name| one_field(*name, self.ty(2))));
                 Type::Enum("oneOf", variants)
             }
+            // Internally tagged.
             3 => tagged(self, "kind", &names[..3]),
+            // Adjacently tagged.
             4 => {
                 let variant = |name: &&'static str| {
                     Type::Struct(vec![("t", Type::Constant(name), true), ("c", self.ty(2), true)])
                 };
                 Type::Enum("oneOf", names[..3].iter().map(variant).collect())
             }
+            // Untagged, with variants that are hard to tell apart.
             5 => {
-                let small = (names[0], Type::Boolean, true);
-                let large = Type::Struct(vec![small.clone(), (names[1], wide(), true)]);
+                let shared_field = (names[0], Type::Boolean, true);
+                let large = Type::Struct(vec![shared_field.clone(), (names[1], wide(), true)]);
                 let pair = Type::Tuple(vec![wide(), Type::Text]);
                 let list = Type::List(Box::new(Type::Float));
-                let small = Type::Struct(vec![small]);
+                let small = Type::Struct(vec![shared_field]);
                 Type::Enum("anyOf", vec![wide(), Type::Float, small, large, pair, list, Type::Text])
             }
+            // A struct with one or two flattened enums, a flattened map, or both.
             6 | 7 => {
                 let own = Box::new(Type::Struct(self.fields(&names[..2])));
                 let mut enums =
                     vec![tagged(self, "kind", &names[2..4]), tagged(self, "sort", &names[4..6])];
                 enums.truncate(self.below(3));
-                let others = (enums.is_empty() || self.below(3) == 0).then(|| Box::new(self.ty(1)));
-                Type::Flattened(own, enums, others)
+                let has_map = enums.is_empty() || self.below(3) == 0;
+                let map_values = if has_map { Some(Box::new(self.ty(1))) } else { None };
+                Type::Flattened(own, enums, map_values)
             }
+            // Internally tagged, with a variant for each earlier struct. The tag stands beside its fields.
             8 => {
-                // A tag beside the fields of another struct.
                 let structs =
                     (0..self.types.len()).filter(|at| matches!(self.types[*at], Type::Struct(_)));
-                let tagged = structs.zip(&names).map(|(at, name)| {
-                    let tag = variant("kind", Type::Constant(name));
+                let variants = structs.zip(&names).map(|(at, name)| {
+                    let tag = one_field("kind", Type::Constant(name));
                     Type::Flattened(Box::new(Type::Named(at)), vec![tag], None)
                 });
-                let unit = variant("kind", Type::Constant("unit"));
-                Type::Enum("oneOf", tagged.chain([unit]).collect())
+                let unit = one_field("kind", Type::Constant("unit"));
+                Type::Enum("oneOf", variants.chain([unit]).collect())
             }
             _ => self.ty(2),
         }
     }
 
+    /// Draws a type that is nested at most `depth` levels deep.
     fn ty(&mut self, depth: usize) -> Type {
+        // The cases from 10 on contain other types.
         match self.below(if depth == 0 { 10 } else { 17 }) {
             0 => Type::Null,
             1 => Type::Boolean,
@@ -259,6 +284,7 @@ impl Module {
         })
     }
 
+    /// Returns the JSON Schema of a type.
     fn json(&self, ty: &Type) -> Value {
         let all = |types: &[Type]| types.iter().map(|ty| self.json(ty)).collect::<Vec<_>>();
         match ty {
@@ -274,6 +300,7 @@ impl Module {
             Type::Any => json!(true),
             Type::Constant(text) => json!({ "type": "string", "const": text }),
             Type::Named(at) => {
+                // A reference is a JSON Pointer in a URL, so it is escaped for both.
                 let pointer = self.type_names[*at].replace('~', "~0").replace('/', "~1");
                 let encode = |byte: u8| {
                     if byte.is_ascii_alphanumeric() || b"~_".contains(&byte) {
@@ -285,6 +312,7 @@ impl Module {
                 json!({ "$ref": format!("#/$defs/{}", pointer.bytes().map(encode).collect::<String>()) })
             }
             Type::Option(inner) => {
+                // Like schemars, add "null" to a single `type`, and use `anyOf` for everything else.
                 let mut schema = self.json(inner);
                 if !schema["type"].is_string() || schema["type"] == "null" {
                     return json!({ "anyOf": [schema, { "type": "null" }] });
@@ -308,24 +336,24 @@ impl Module {
                 json!({ "type": "object", "properties": Map::from_iter(properties), "required": required })
             }
             Type::Enum(keyword, variants) => json!({ *keyword: all(variants) }),
-            Type::Flattened(own, parts, others) => {
+            Type::Flattened(own, enums, map_values) => {
                 let mut schema = self.json(own);
-                match &all(parts)[..] {
+                match &all(enums)[..] {
                     [] => {}
                     [Value::Object(part)] => schema.as_object_mut().unwrap().extend(part.clone()),
                     parts => schema["allOf"] = parts.into(),
                 }
-                if let Some(others) = others {
-                    let kind = if parts.is_empty() { "additional" } else { "unevaluated" };
-                    schema[format!("{kind}Properties")] = self.json(others);
+                if let Some(map_values) = map_values {
+                    let kind = if enums.is_empty() { "additional" } else { "unevaluated" };
+                    schema[format!("{kind}Properties")] = self.json(map_values);
                 }
                 schema
             }
         }
     }
 
-    /// Returns a list of values for each of the first commands. Without `is_exact`, integers fit
-    /// into a `number`.
+    /// Returns a list of values for each of the commands `echo0`, `echo1` and so on. Without `is_exact`, the integers
+    /// in TypeScript fit into a `number`.
     pub(crate) fn values(&mut self, is_exact: bool) -> Vec<Literal> {
         let list = |at| {
             let values: Vec<_> =
@@ -335,6 +363,7 @@ impl Module {
         (0..TYPES).map(list).collect()
     }
 
+    /// Draws a value. Lists and maps have at most `depth` items, which get a lower depth, so recursive types end.
     fn value(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Literal {
         let count = self.below(depth + 1);
         match ty {
@@ -351,7 +380,9 @@ impl Module {
                 let max = u128::MAX >> (128 - bits + u32::from(*is_signed));
                 let random =
                     u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
-                let magnitude = [0, max, random & max, (1 << 53 | 1) & max, 7][self.below(5)];
+                // The smallest integer that a `number` cannot represent.
+                let inexact: u128 = (1 << 53) + 1;
+                let magnitude = [0, max, random & max, inexact & max, 7][self.below(5)];
                 let sign = if *is_signed && magnitude > 0 && self.below(2) == 0 { "-" } else { "" };
                 let typescript = if is_exact && *bits >= 64 {
                     format!("{sign}{magnitude}n")
@@ -376,7 +407,7 @@ impl Module {
                 Literal::join(items, if is_exact { ['(', ')'] } else { ['[', ']'] })
             }
             Type::Map(value) => {
-                let keys = self.different("a|__proto__|7||größe", count).into_iter();
+                let keys = self.distinct_words("a|__proto__|7||größe", count).into_iter();
                 Literal::object(
                     keys.map(|key| (key, self.value(value, depth - 1, is_exact))).collect(),
                 )
@@ -396,6 +427,7 @@ impl Module {
         }
     }
 
+    /// Draws the fields of a struct, including the flattened ones.
     fn entries(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Vec<(&'static str, Literal)> {
         let mut entries = Vec::new();
         match ty {
@@ -406,12 +438,12 @@ impl Module {
                     }
                 }
             }
-            Type::Flattened(own, parts, others) => {
-                for part in std::iter::once(&**own).chain(parts) {
+            Type::Flattened(own, enums, map_values) => {
+                for part in std::iter::once(&**own).chain(enums) {
                     entries.extend(self.entries(part, depth, is_exact));
                 }
-                if let Some(others) = others {
-                    entries.push(("other", self.value(others, depth, is_exact)));
+                if let Some(map_values) = map_values {
+                    entries.push(("other", self.value(map_values, depth, is_exact)));
                 }
             }
             Type::Named(at) => return self.entries(&self.types[*at].clone(), depth, is_exact),
@@ -437,7 +469,7 @@ impl Module {
         );
         for (at, value) in self.values(is_exact).iter().enumerate() {
             let Literal { typescript: ts, python: py } = value;
-            // Loose types in Python lack flattened parts.
+            // Without `--exact`, the types in Python lack flattened parts.
             let typed = if is_exact { py.clone() } else { format!("cast(Any, {py})") };
             for client in ["client", "client.query"] {
                 typescript += &format!("  same(await {client}.echo{at}({ts}), {ts});\n");

@@ -53,7 +53,7 @@ fn forward(mut client: &TcpStream, mut server: &TcpStream, results: &AtomicUsize
     });
 }
 
-/// Tells if a part of a response proves that a command was applied, alone or in a request with others.
+/// Returns true if a part of a response proves that a command was applied, alone or in a request with others.
 fn has_result(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     text.contains("quorate-index:") || text.contains(r#""status":200"#)

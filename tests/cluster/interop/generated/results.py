@@ -1,3 +1,8 @@
+# Checks that each result and each named error has its own type in the generated clients. values.rs starts it.
+#
+# The argument is the URL of a node with bank.wat, which answers each query with 5, and refuses each command with the
+# error `too-low`. The client `bank` was generated with `--exact`, and `loose` without it.
+
 import asyncio
 import sys
 from typing import assert_type
@@ -11,6 +16,7 @@ try:
     client.withdraw()
     raise AssertionError("the module refuses each command")
 except bank.BankTimeoutError:
+    # The class of a different error must not match.
     raise
 except bank.TooLowError as error:
     assert assert_type(error.fields["available"], int) == 7

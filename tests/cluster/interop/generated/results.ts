@@ -1,3 +1,8 @@
+// Checks that each result and each named error has its own type in the generated clients. values.rs starts it.
+//
+// The argument is the URL of a node with bank.wat, which answers each query with 5, and refuses each command with the
+// error `too-low`. The client `exact` was generated with `--exact`, so it has `bigint` where `loose` has `number`.
+
 import * as exact from "./bank";
 import * as loose from "./loose";
 

@@ -1,4 +1,7 @@
-"""Uses the TLS of a node with the module kv, and closes eight sessions, each in another way."""
+"""Uses the TLS of a node with the module kv, and closes eight sessions, each in a different way.
+
+The arguments are the node's URL, a token, and the file of its CA. connections.rs counts the closed sessions.
+"""
 
 import asyncio
 import sys
@@ -14,6 +17,7 @@ FIRST = {"value": {"key": "py", "value": "1"}}
 
 
 def failure(call: Callable[[], object]) -> object:
+    """Returns the result of the call, or the type of its error and whether it was applied."""
     try:
         return call()
     except QuorateError as error:
@@ -28,6 +32,7 @@ def async_put(client: AsyncKv) -> object:
     return failure(lambda: asyncio.run(client.set(key="py", value="1")))
 
 
+# The certificate is valid for the node's address and for the name `node`, but not for `localhost`.
 kv = Kv(url, token=token, ca=ca)
 assert put(kv) is None
 assert put(Kv(by_name, token=token, ca=ca, server_name="node")) is None
@@ -37,6 +42,7 @@ assert put(Kv(url, ca=ca)) == ("unauthorized", "no")
 assert async_put(AsyncKv(by_name, token=token, ca=ca, server_name="node")) is None
 assert async_put(AsyncKv(url, token=token)) == ("tls", "no")
 
+# Each stream has a session. Leaving the loop closes it, and so do `with` and a call from another thread.
 for _ in kv.stream(WATCH):
     break
 

@@ -1,4 +1,6 @@
-// Uses the TLS of a node with the module kv, and closes five sessions, each in another way.
+// Uses the TLS of a node with the module kv, and closes five sessions, each in a different way.
+//
+// The arguments are the node's URL, a token, and the file of its CA. connections.rs counts the closed sessions.
 
 import { deepStrictEqual as same } from "node:assert";
 import { readFileSync } from "node:fs";
@@ -18,12 +20,14 @@ async function main(): Promise<void> {
   const kv = new Kv(url, { token, ca });
   const entry = { key: "ts", value: "1" };
   await kv.set(entry);
+  // The certificate is valid for the node's address and for the name `node`, but not for `localhost`.
   const byName = url.replace("127.0.0.1", "localhost");
   same(await new Kv(byName, { token, ca, serverName: "node" }).query.get({ key: "ts" }), "1");
   same(await failure(new Kv(byName, { token, ca }).set(entry)), ["tls", "no"]);
   same(await failure(new Kv(url, { token }).set(entry)), ["tls", "no"]);
   same(await failure(new Kv(url, { ca }).set(entry)), ["unauthorized", "no"]);
 
+  // Each stream has a session. Leaving the loop closes it, and so do `return` and an abort.
   for await (const _ of kv.stream(watch)) break;
 
   const idle = kv.stream(watch);

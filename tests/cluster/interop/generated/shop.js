@@ -18,11 +18,13 @@ const { relay } = require("./relay.js");
 
 /** The audience of the users' tokens. */
 const RESOURCE = "https://shop.example";
+/** The lifetime of the users' tokens. */
+const TOKEN_SECONDS = 60;
 const BUYERS = 20;
 /** The seats that all buyers want. */
 const SEATS = Array.from({ length: 10 }, (_, index) => `A${index + 1}`);
 const CENTS_PER_SEAT = 3800;
-/** The time between a page and the nodes, in milliseconds. */
+/** The round-trip time between a page and the nodes, in milliseconds. */
 const ROUND_TRIP = 300;
 
 /** Opens a page in a browser context of its own. */
@@ -55,17 +57,21 @@ async function compete([seats, delay]) {
     const wanted = [...document.querySelectorAll(".seats button")].filter((button) =>
       seats.includes(button.textContent),
     );
-    if (find("aside .badge") || wanted.every((button) => button.className === "sold")) return;
-    if (find("[role=status]").textContent !== "Live") continue;
-    // Pay if a seat is held. Otherwise choose a seat, unless one is chosen already.
-    if (find("form button")) find("form button").click();
-    else if (!find("[aria-pressed=true]")) wanted.find((button) => !button.disabled)?.click();
+    const hasOrder = find("aside .badge") !== null;
+    if (hasOrder || wanted.every((button) => button.className === "sold")) return;
+    const isConnected = find("[role=status]").textContent === "Live";
+    if (!isConnected) continue;
+    // The page has this button only while it holds a seat.
+    const payButton = find("form button");
+    const hasChosenSeat = find("[aria-pressed=true]") !== null;
+    if (payButton) payButton.click();
+    else if (!hasChosenSeat) wanted.find((button) => !button.disabled)?.click();
   }
   throw new Error("the seats are neither sold nor free");
 }
 
 /** Returns the name and state of each seat that a page shows, such as `A1 sold`. */
-const mapOf = (page) =>
+const seatsOn = (page) =>
   page
     .locator(".seats button")
     .evaluateAll((seats) => seats.map((seat) => `${seat.textContent} ${seat.className}`));
@@ -91,8 +97,8 @@ async function startPayments(onCharge) {
   return payments;
 }
 
-async function sell(browser) {
-  // Test and build the module, generate its clients, and bundle the worker.
+/** Tests and builds the module, generates its clients, and bundles the worker. Returns the path of the bundle. */
+function buildProject() {
   enterProject("shop");
   quorate("module", "test");
   quorate("module", "build");
@@ -107,34 +113,40 @@ async function sell(browser) {
     format: "esm",
     outfile,
   });
+  return outfile;
+}
+
+async function sell(browser) {
+  const workerFile = buildProject();
 
   // Start the login provider and the nodes. Build the page, which reaches the nodes through slow proxies.
   const [, origin] = await listen(servePage);
-  const issuer = await startProvider([`${origin}/`], RESOURCE, 60);
+  const issuer = await startProvider([`${origin}/`], RESOURCE, TOKEN_SECONDS);
   const { urls, killLeader } = await startNodes(
     3,
     `[users]\nissuer = "${issuer}"\naudience = "${RESOURCE}"\n[http]\norigins = ["${origin}"]\nvisitors = true`,
   );
-  const distant = await Promise.all(urls.map((url) => relay(url, () => ROUND_TRIP / 2)));
+  const slowUrls = await Promise.all(urls.map((url) => relay(url, () => ROUND_TRIP / 2)));
   run("vite/bin/vite.js", ["build", "web", "--outDir", resolve("dist"), "--logLevel", "error"], {
-    VITE_NODES: distant.join(","),
+    VITE_NODES: slowUrls.join(","),
     VITE_ISSUER: issuer,
     VITE_CLIENT_ID: "page",
     VITE_SCOPE: "openid",
     VITE_SIGN_IN_PARAMETERS: `resource=${RESOURCE}`,
   });
 
-  // The leader dies at the first charge, and the worker at the third: after the provider has taken the money, and
-  // before the module knows it.
+  // Kill the leader at the first charge, and the worker at the third. In both cases, the payment provider has taken
+  // the money, and the module does not know it yet.
   const payments = await startPayments(async (count) => {
     if (count === 1) await killLeader();
-    if (count !== 3) return;
-    worker.kill("SIGKILL");
-    worker = startWorker();
+    if (count === 3) {
+      worker.kill("SIGKILL");
+      worker = startWorker();
+    }
   });
   const [webhookPort] = await freePorts(1);
   const startWorker = () =>
-    start("worker.log", "node", [outfile], {
+    start("worker.log", "node", [workerFile], {
       QUORATE_URL: urls.join(","),
       QUORATE_TOKEN: readFileSync("keys/worker/token", "utf8").trim(),
       PAYMENT_URL: payments.url,
@@ -167,16 +179,17 @@ async function sell(browser) {
   // Exactly the ten seats are sold, and the visitor sees that.
   const seats = await waitFor("ten seats are sold", async () => {
     const all = await ask("seats", "visitor");
-    return all.every(({ seat, state }) => state === (SEATS.includes(seat) ? "sold" : "free")) && all;
+    const isSettled = all.every(({ seat, state }) => state === (SEATS.includes(seat) ? "sold" : "free"));
+    return isSettled ? all : false;
   });
   const data = String(seats.map(({ seat, state }) => `${seat} ${state}`));
-  await waitFor("the visitor's map equals the data", async () => String(await mapOf(visitor)) === data);
+  await waitFor("the visitor's map equals the data", async () => String(await seatsOn(visitor)) === data);
 
   // Each buyer has at most one order, and each seat is in exactly one order.
   const sold = [];
   let orderCount = 0;
   for (const page of buyers) {
-    await waitFor("a buyer's map equals the data", async () => String(await mapOf(page)) === data);
+    await waitFor("a buyer's map equals the data", async () => String(await seatsOn(page)) === data);
     const orders = await page.locator("aside .row:has(.badge)").allInnerTexts();
     assert.ok(orders.length <= 1 && orders.every((order) => /\bpaid$/.test(order)), String(orders));
     sold.push(...(orders[0]?.match(/\bA\d+\b/g) ?? []));
@@ -196,7 +209,7 @@ async function sell(browser) {
   );
   assert.ok(payments.repeats > 0, "the new worker repeats the charge of the killed one");
 
-  // A late event of the provider changes no settled order, and one without its signature is refused.
+  // A late webhook of the payment provider changes no paid order. With a wrong signature, it is refused.
   const body = JSON.stringify({ id: "late", order: charges[0].order, isPaid: false });
   for (const [secret, status] of [
     ["secret", 204],
@@ -210,7 +223,7 @@ async function sell(browser) {
   }
   assert.deepStrictEqual(await ask("seats", "visitor"), seats);
 
-  // A declined card frees its seat again. Two held seats do not count as free, which leaves 48 of 60.
+  // A declined card frees its seat again. Then two buyers each hold a seat. With ten sold, 48 of 60 are left.
   const [ann] = buyers;
   await press(ann, "C4");
   await ann.getByLabel("Card").selectOption("declined");

@@ -1,4 +1,7 @@
-//! Types and values of generated clients, today and across releases.
+//! Tests that generated clients have the right types, and carry values unchanged.
+//!
+//! Most tests use `echo.wat`, a module that returns its input, with a schema from a file or from `random.rs`. A client
+//! is *exact* if it was generated with `--exact`, which gives it `bigint` for wide integers, and *loose* otherwise.
 
 use std::fs;
 
@@ -9,11 +12,11 @@ use super::project::{Project, SOURCES, prebuilt};
 use super::random::Module;
 use super::urls;
 
-/// The first seed of the random modules.
+/// The variable that sets the first seed of the random modules.
 const SEED: &str = "QUORATE_SEED";
 const SEEDS: u64 = 12;
 
-/// Writes a module that returns what it gets, with the schema in a file.
+/// Writes a module that returns what it gets, with the schema in the file `schema`. Returns the module's path.
 fn write_echo(project: &Project, file: &str, name: &str, schema: &str) -> String {
     project.write(file, wat::parse_str(include_str!("echo.wat").replace("NAME", name)).unwrap());
     project.quorate(&["module", "schema", file, "--from", schema]);
@@ -40,6 +43,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
         for (kind, flags) in [("loose", &[][..]), ("exact", &["--exact"])] {
             let file = format!("{kind}_{seed}");
             project.generate(&file, &echo, flags);
+            // The generator derives the name of the Python class from the module's, so read it from the client.
             let client = fs::read_to_string(project.path(&format!("{file}.py"))).unwrap();
             let mut classes = client.lines().filter_map(|line| line.strip_prefix("class "));
             let (class, _) = classes.find_map(|line| line.split_once("(Quorate[")).unwrap();
@@ -54,7 +58,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
     project.write("main.ts", format!("(async () => {{\n{typescript}}})();\n"));
     project.write("main.py", python);
     project.copy(&["echo.ts", "echo.py"]);
-    // The modules differ only in their names and schemas, which calls do not depend on.
+    // One cluster serves all clients. Each module just returns its input, whatever its name and schema are.
     let cluster = start(&echoes[0]).await;
     project.check_and_run("main", &urls(&cluster));
 }
@@ -63,6 +67,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
 #[ignore = "soak"]
 async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
     let project = Project::new();
+    // The clients that release 0.1.1 generated, and programs that use them.
     let release = format!("{SOURCES}/releases/386b63d");
     for file in fs::read_dir(&release).unwrap() {
         project.copy(&[file.unwrap().path().to_str().unwrap()]);
@@ -72,6 +77,7 @@ async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
     let urls: Vec<String> = clusters.iter().flat_map(urls).collect();
     project.check_and_run("main", &urls);
 
+    // The same programs work with newly generated clients.
     project.generate("kv", &prebuilt("kv"), &[]);
     project.generate("work_queue", &prebuilt("work-queue"), &[]);
     project.generate("shop", &shop, &[]);
@@ -106,7 +112,8 @@ async fn openapi_document_of_a_random_schema_is_valid() {
 
 fn validate_openapi(cluster: &Cluster) {
     let validator = Environment::openapi();
-    // `validate_url` reads JSON as YAML, where U+2028 in a name ends the line.
+    // Do not use the validator's `validate_url`. It parses JSON as YAML, where the character U+2028 in a name would end
+    // the line.
     let check = "import json, sys, urllib.request, openapi_spec_validator as validator; \
                  validator.validate(json.load(urllib.request.urlopen(sys.argv[1])))";
     succeed(validator.command().args(["-c", check, &format!("{}/openapi.json", urls(cluster)[0])]));

@@ -6,12 +6,17 @@ const { once } = require("node:events");
 const readline = require("node:readline");
 const { listen, picture, press, run, see, servePage, startProvider, withBrowser } = require("./browser.js");
 
+/** The audience of the users' tokens. */
 const RESOURCE = "https://bank.example";
 const TOKEN_SECONDS = 20;
+/** The page must show this as text. As HTML, it would open a dialog, which fails the test. */
 const MARKUP = "<img src=x onerror=alert(1)>";
 const answers = readline.createInterface({ input: process.stdin });
 
-/** Lets web.rs do something to the cluster. */
+/**
+ * Asks web.rs to `start` the cluster, to `kill` or `restart` a node, or for the `status`. The answer has the `urls` of
+ * the nodes and the `token` of a client. For `status`, it also has the id of the `leader`.
+ */
 async function cluster(action, argument = "") {
   console.log(JSON.stringify([action, String(argument)]));
   return JSON.parse((await once(answers, "line"))[0]);
@@ -19,6 +24,7 @@ async function cluster(action, argument = "") {
 
 const isLive = (request) => request.method() === "POST" && request.url().endsWith("/v1/live");
 
+/** Signs in, and opens an account. Returns the page, and the URL of the node that serves its live queries. */
 async function signIn(browser, address, name) {
   const page = await (await browser.newContext({ locale: "en-US" })).newPage();
   page.setDefaultTimeout(120_000);
@@ -61,6 +67,7 @@ function post(page, url, body) {
   );
 }
 
+/** Checks that the user of a page can read the account `own`, but can neither use `other` nor deposit money. */
 async function reachOnlyOwnMoney(page, node, own, other) {
   assert.match(await post(page, `${node}/v1/query/balance`, { account: own }), /^200 {"available"/);
   for (const [route, body] of [
@@ -87,6 +94,7 @@ async function useBank(browser) {
   const { urls, leader, token } = await cluster("status");
   const follower = (leader % 3) + 1;
   run("typescript/bin/tsc", []);
+  // Build a page for each user. Ann's tries the leader first, and Bob's a follower.
   for (const [name, first] of Object.entries({ ann: leader, bob: follower })) {
     run("vite/bin/vite.js", ["build", "--base", "./", "--outDir", `dist/${name}`, "--logLevel", "warn"], {
       VITE_NODES: [...urls.slice(first - 1), ...urls.slice(0, first - 1)].join(","),
@@ -100,16 +108,18 @@ async function useBank(browser) {
   const [bob, bobsNode] = await signIn(browser, `${origin}/bob/`, "bob");
   assert.deepStrictEqual([annsNode, bobsNode], [urls[leader - 1], urls[follower - 1]]);
 
+  // A transfer reaches both pages although the leader dies.
   await cluster("kill", (await cluster("status")).leader);
   await send(ann, "@bob", "12.50");
   await see(bob, "#total", "€112.50");
   await see(bob, "#entries", /From @ann.*\+€12\.50/s);
   await see(ann, "#total", "€87.50");
   await see(ann, "#send output", "Sent €12.50 to @bob.");
-  const { leader: second } = await cluster("status");
+  const { leader: secondLeader } = await cluster("status");
 
   // When its token expires, a stream goes on with a new one, and the page does not notice.
   await see(bob, "#connection", "Live");
+  // Mark the badge if its text ever changes.
   await bob.evaluate(() => {
     const badge = document.querySelector("#connection");
     new MutationObserver(() => badge.classList.add("changed")).observe(badge, { childList: true });
@@ -122,16 +132,19 @@ async function useBank(browser) {
   await see(bob, "#total", "€120.00");
   assert.strictEqual(await bob.locator("#connection.changed").count(), 0);
 
-  await reachOnlyOwnMoney(ann, urls[second - 1], "@ann", "@bob");
-  await reachOnlyOwnMoney(bob, urls[second - 1], "@bob", "@ann");
+  // Users reach only their own money, and the page shows refusals.
+  await reachOnlyOwnMoney(ann, urls[secondLeader - 1], "@ann", "@bob");
+  await reachOnlyOwnMoney(bob, urls[secondLeader - 1], "@bob", "@ann");
   await send(ann, "@bob", "80.01");
   await see(ann, "#send output", "Only €80.00 available.");
   await bob.getByLabel("Name of a new account").fill("holiday");
   await press(bob, "Open");
   await see(bob, "#accounts", "@holiday");
+
+  // Markup in the name of an account is shown as text, both in an error and in the statement.
   await send(ann, MARKUP, "5");
   await see(ann, "#send output", `There is no account “${MARKUP}”.`);
-  const opened = await fetch(`${urls[second - 1]}/v1/call/open`, {
+  const opened = await fetch(`${urls[secondLeader - 1]}/v1/call/open`, {
     method: "POST",
     headers: { authorization: `Bearer ${token}` },
     body: JSON.stringify({ account: MARKUP }),
@@ -141,12 +154,12 @@ async function useBank(browser) {
   await see(ann, "#entries", `To ${MARKUP}`);
   await picture(bob, "bank");
 
-  // Without a majority, no answer is certain.
-  await cluster("kill", second);
+  // A second node dies. Without a majority, the pages must warn that their data may be out of date.
+  await cluster("kill", secondLeader);
   for (const page of [ann, bob]) await see(page, "#connection", "Disconnected");
   await see(ann, "#trouble", "may be out of date");
   await picture(ann, "disconnected");
-  await cluster("restart", second);
+  await cluster("restart", secondLeader);
   for (const page of [ann, bob]) await see(page, "#connection", "Live");
   await see(ann, "#total", "€75.00");
 

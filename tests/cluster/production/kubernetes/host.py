@@ -25,6 +25,8 @@ GATEWAY = "10.244.0.1"
 DOMAIN = "shop.svc.cluster.local"
 # A container that has exited is restarted this long after its last liveness probe.
 RESTART_DELAY_SECONDS = 10
+# A number of failed probes that exceeds every `failureThreshold`.
+MANY_FAILURES = 1 << 20
 PODMAN_CONFIG = """
 [engine]
 runtime = "runc"
@@ -55,13 +57,14 @@ class Pod:
             if "persistentVolumeClaim" in volume
         }
         # The failures in a row of each probe. A new pod counts as live, but not as ready.
-        self.failures = {"livenessProbe": 0, "readinessProbe": 1 << 20}
+        self.failures = {"livenessProbe": 0, "readinessProbe": MANY_FAILURES}
         self.probed_at = dict.fromkeys(self.failures, 0.0)
         # The phase and the readiness that were last reported to the API server.
         self.status: Json = None
         # For each volume with a Secret or ConfigMap, the version whose files it has.
         self.versions: dict[str, str] = {}
 
+        # Create the pod's network namespace, with a link to the bridge `pods`.
         run("ip", "netns", "add", self.id)
         run("ip", "link", "add", self.id, "up", "master", "pods", "type", "veth", "peer", "eth0", "netns", self.id)
         commands = f"link set lo up\nlink set eth0 up\naddress add {self.address}/24 dev eth0\n"
@@ -157,23 +160,27 @@ class Pod:
     def check(self) -> None:
         """Probes the container, restarts it if necessary, and reports its status."""
         self.write_volumes()
-        # The exit code is None while the container runs.
         code = self.process.poll()
+        is_running = code is None
         phase = "Running"
-        if code is None and not self.passes("livenessProbe"):
-            self.host.restarts.append(f"{self.name} is not live")
-            self.failures["livenessProbe"] = 0
-            self.end(0)
-        elif code is not None and self.spec["restartPolicy"] == "Never":
+        if is_running:
+            if not self.passes("livenessProbe"):
+                # A later check finds that the container has exited, and starts it again.
+                self.host.restarts.append(f"{self.name} is not live")
+                self.failures["livenessProbe"] = 0
+                self.end(0)
+        elif self.spec["restartPolicy"] == "Never":
             phase = "Failed" if code else "Succeeded"
             assert code == 0, f"{self.name} has failed"
-        elif code is not None and time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
+        elif time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
             self.host.restarts.append(f"{self.name} has exited with code {code}")
             self.probed_at["livenessProbe"] = time.monotonic()
             self.start()
 
-        # Report a changed status.
-        is_ready = code is None and self.passes("readinessProbe")
+        self.report(phase, is_ready=is_running and self.passes("readinessProbe"))
+
+    def report(self, phase: str, is_ready: bool) -> None:
+        """Sends the pod's status to the API server, if it has changed."""
         if self.status != (phase, is_ready):
             self.status = (phase, is_ready)
             now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
@@ -257,35 +264,40 @@ class Host:
         self.secrets = self.api.objects("secrets")
         self.config_maps = self.api.objects("configmaps")
 
-        # Stop the pods that were deleted, or whose claim was.
+        self.stop_deleted_pods(wanted)
+        self.sync_volumes()
+        self.start_new_pods(wanted)
+        for pod in self.pods.values():
+            pod.check()
+
+    def stop_deleted_pods(self, wanted: dict[str, Json]) -> None:
+        """Stops each pod that is no longer wanted, or whose claim was deleted."""
         for uid, pod in list(self.pods.items()):
-            # A lost volume leaves no time for a handover.
-            has_lost_volume = not set(pod.claims.values()) <= set(self.claims.values())
+            has_lost_volume = any(volume not in self.claims.values() for volume in pod.claims.values())
             if has_lost_volume or uid not in wanted:
+                # A deleted claim stands for a failed disk, so the container gets no time to shut down.
                 pod.end(0 if has_lost_volume else pod.spec["terminationGracePeriodSeconds"])
                 run("ip", "link", "delete", pod.id)
                 run("ip", "netns", "delete", pod.id)
                 del self.pods[uid]
 
-        # Delete the data of deleted claims. Like a real file system, a new volume has `lost+found`.
+    def sync_volumes(self) -> None:
+        """Deletes the data of deleted claims, and creates new volumes. Like real ones, they have `lost+found`."""
         for volume in Path("volumes").absolute().glob("*"):
             if volume not in self.claims.values():
                 shutil.rmtree(volume)
         for volume in self.claims.values():
             (volume / "lost+found").mkdir(parents=True, exist_ok=True)
 
-        # Start each new pod once all its claims exist.
+    def start_new_pods(self, wanted: dict[str, Json]) -> None:
+        """Starts each new pod once all its claims exist."""
         for uid, wanted_pod in wanted.items():
-            # None stands for a volume without a claim.
-            volumes = wanted_pod["spec"]["volumes"]
-            needed = {volume.get("persistentVolumeClaim", {}).get("claimName") for volume in volumes}
+            sources = [volume.get("persistentVolumeClaim") for volume in wanted_pod["spec"]["volumes"]]
+            has_its_claims = all(source["claimName"] in self.claims for source in sources if source)
             is_new = uid not in self.pods and wanted_pod["status"]["phase"] == "Pending"
-            if is_new and needed <= {None, *self.claims}:
+            if is_new and has_its_claims:
                 self.last_number += 1
                 self.pods[uid] = Pod(self, wanted_pod, self.last_number)
-
-        for pod in self.pods.values():
-            pod.check()
 
     def existing(self, kind: str) -> list[Json]:
         """Returns the objects of a kind that are not being deleted."""
@@ -296,6 +308,7 @@ class Host:
         lines = []
         for name, service in self.api.objects("services").items():
             spec = service["spec"]
+            # `<=` tests for a subset: the pod has each label of the selector.
             pods = [pod for pod in self.pods.values() if spec["selector"].items() <= pod.metadata["labels"].items()]
             pods = [pod for pod in pods if spec.get("publishNotReadyAddresses") or pod.status == ("Running", True)]
             self.services[name] = [pod.address for pod in pods]

@@ -30,6 +30,9 @@ from control_plane import ControlPlane, Json, run, wait_until
 from host import Host
 
 SOURCES = Path(__file__).resolve().parents[4]
+# Each pod holds a *seat*, a stable position in the cluster. With a new volume, its node gets a new id: seat 2 has the
+# ids 2, 1002, 2002 and so on.
+SEAT_ID_STEP = 1000
 CHART = "packaging/helm"
 ADMIN_PORT = 7402
 HTTP_PORT = 7450
@@ -83,7 +86,7 @@ def accepts(api: ControlPlane) -> None:
     wait_until("the namespace has its account", lambda: api.objects("serviceaccounts"))
     refused("violates PodSecurity", *kubectl, "run", "unrestricted", "--image=localhost/quorate")
 
-    # The API server accepts the manifests, although it notices a misspelt field. The chart refuses wrong values.
+    # The API server accepts the manifests, and would refuse a misspelt field. The chart refuses wrong values.
     Path("all.json").write_text(json.dumps(ALL_PARTS))
     template = (*helm, "template", "orders", CHART, "-f", "all.json")
     apply = (*kubectl, "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-")
@@ -112,7 +115,7 @@ def accepts(api: ControlPlane) -> None:
     def spec(kind: str, name: str) -> Json:
         return json.loads(run(*kubectl, "get", kind, name, "-o", "json"))["spec"]
 
-    # Five nodes, the backup, a worker and the relay in each release, and the Job.
+    # Each of the two releases has eight pods: five nodes, the backup, a worker and the relay. One more is the Job's.
     wait_until("all pods exist", lambda: len(pods({})) == 2 * 8 + 1)
 
     # Each selector for nodes matches exactly the nodes of its own release.
@@ -158,6 +161,7 @@ class Operator:
             return Path("done").exists()
 
         assert self.shell.stdin
+        # The redirection keeps a command from reading the rest of the shell's input.
         self.shell.stdin.write(f"{{ {script}\n}} < /dev/null\ntouch done\n")
         wait_until(f"this has ended: {script}", is_done, 600)
         Path("done").unlink()
@@ -207,6 +211,7 @@ class Writer:
             try:
                 if not self.connection:
                     self.connection = http.client.HTTPConnection("orders-http.shop.svc", HTTP_PORT)
+                    # This process cannot resolve the name of the service, so it opens the socket itself.
                     self.connection.auto_open = False
                     # Raises IndexError while no pod is ready.
                     address = random.choice(self.host.services["orders-http"])
@@ -261,7 +266,7 @@ def install(host: Host) -> Operator:
         pod = host.pod("orders-1")
         return pod is not None and is_listening(pod.address)
 
-    # After an error of the host, the next step fails with its traceback.
+    # Also stop waiting if the host has failed. The next step then shows its traceback.
     wait_until("the first pod listens", lambda: host.error or first_pod_listens())
     operator.follow("Form the cluster")
     wait_for_members(host, {1, 2, 3})
@@ -280,7 +285,7 @@ def cli(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def wait_for_members(host: Host, ids: set[int] | int) -> None:
-    """Waits until all pods are ready, and the cluster is healthy with these nodes, or this many. Changes nothing."""
+    """Waits until all pods are ready, and the cluster is healthy. `ids` has the node ids, or only their number."""
     count = ids if isinstance(ids, int) else len(ids)
 
     def is_healthy() -> bool:
@@ -288,8 +293,10 @@ def wait_for_members(host: Host, ids: set[int] | int) -> None:
         if len(host.services.get("orders-http", [])) != count:
             return False
         status = cli("cluster", "status", "-o", "json")
-        found = {int(node["node-id"]) for node in json.loads(status.stdout)["nodes"]} if status.returncode == 0 else set()
-        return ids in (found, len(found))
+        if status.returncode != 0:
+            return False
+        found = {int(node["node-id"]) for node in json.loads(status.stdout)["nodes"]}
+        return len(found) == ids if isinstance(ids, int) else found == ids
 
     wait_until(f"the members are {ids}", is_healthy)
 
@@ -304,8 +311,9 @@ def heals(host: Host) -> None:
         began = time.monotonic()
         run("kubectl", "-n", "shop", "delete", "pvc", f"data-orders-{seat}", "--wait=false")
         run("kubectl", "-n", "shop", "delete", "pod", f"orders-{seat}")
-        # The seat's next node has an id that is higher by 1000, and replaces the old one.
-        members ^= {seat, seat + 1000}
+        # The seat's next node replaces the old one.
+        members.remove(seat)
+        members.add(seat + SEAT_ID_STEP)
         wait_for_members(host, members)
         print(f"seat {seat} has healed in {time.monotonic() - began:.0f} s", flush=True)
 
@@ -315,9 +323,9 @@ def heals(host: Host) -> None:
     wait_for_members(host, members)
     assert addresses.isdisjoint(host.services["orders"])
 
-    # `q` is the manual's shell function for the CLI.
     writer.stop()
     writer.check()
+    # `q` is the manual's shell function for the CLI.
     operator.type("q cluster hash\nq cluster status")
     assert not host.restarts, host.restarts
 

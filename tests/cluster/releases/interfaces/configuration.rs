@@ -1,4 +1,6 @@
-//! Configuration files and environment variables of each release.
+//! Tests that the configuration keys of each release still work, in a file and as environment variables.
+//!
+//! The keys come from the `default.toml` of each release. The commits ed451dc and 386b63d are 0.1.0 and 0.1.1.
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ const NEEDED_FOR_USERS: [(&str, &str); 3] = [
     ("QUORATE_USERS__AUDIENCE", "orders"),
 ];
 
+/// Loads a configuration from the text of a file and from environment variables.
 fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, Error> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
@@ -22,7 +25,8 @@ fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, Error> {
     Ok(load(&Layers { file: Some(file.path().to_owned()), overrides })?.config)
 }
 
-/// Returns the table, the name and the value of each key, also of those in comments.
+/// Returns the table, the name and the value of each key in a TOML file. This includes keys that are commented out, as
+/// in `# name = value`.
 fn keys(text: &str) -> Vec<(&str, &str, &str)> {
     let (mut table, mut keys) = ("", Vec::new());
     for line in text.lines() {
@@ -44,12 +48,13 @@ fn every_released_key_works_in_a_file_and_as_a_variable() {
         read(&text, &[]).unwrap();
         assert!(keys(&text).len() >= 29);
         for (table, key, value) in keys(&text) {
+            // The key `b-c` in the table `a` has the variable `QUORATE_A__B_C`.
             let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
             let name = name.replace('-', "_").to_uppercase();
             let needed =
                 NEEDED_FOR_USERS.into_iter().filter(|entry| table == "users" && entry.0 != name);
             let mut variables: Vec<_> = needed.collect();
-            // A relative path starts in another directory for a file than for a variable.
+            // Make the path absolute. A relative path would be resolved differently in a file and in a variable.
             let value = value.replace("jwks.json", "/jwks.json");
             let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &variables).unwrap();
             // A variable cannot have a list.
@@ -87,5 +92,6 @@ async fn node_starts_with_the_largest_memory_of_ed451dc() {
     let (_, limits) = cluster.get(cluster.ids()[0], "/v1/limits").await.unwrap();
     let limits: Value = serde_json::from_str(&limits).unwrap();
     let mut limits = limits["limits"].as_array().unwrap().iter();
+    // The node has lowered the 4 GiB to 1 GiB.
     assert_eq!(limits.find(|limit| limit["name"] == "memory-max").unwrap()["value"], 1 << 30);
 }

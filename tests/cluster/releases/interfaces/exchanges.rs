@@ -1,14 +1,20 @@
 //! Repeats the recorded requests of each release at real nodes.
+//!
+//! A *recording* is a file with CLI commands and HTTP requests, and the results that a release gave. The current code
+//! must give compatible results. The commits ed451dc and 386b63d are 0.1.0 and 0.1.1. Later releases are *frozen*: each
+//! has a directory in `tests/releases/`.
 
 use quorate_tests::release::{self, Replay};
 
 use super::path;
 
 async fn replay(release: &str, recording: &str) {
+    // The directory with the modules of the release.
     let modules = path(release, "counter-c.wasm").with_file_name("");
     Replay::check_all(&path(release, recording), &modules).await;
 }
 
+/// Declares tests, each for one release and one recording.
 macro_rules! replays {
     ($($name:ident: $release:literal, $recording:literal;)+) => {
         $(#[tokio::test]

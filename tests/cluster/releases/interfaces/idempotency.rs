@@ -1,7 +1,8 @@
-//! Hashes of idempotency keys, and fingerprints of commands, as 386b63d wrote them to its log.
+//! Tests that a node logs the same hashes for an HTTP command as release 0.1.1 (commit 386b63d): the hash of the
+//! idempotency key, and the *fingerprint*, which is the hash of the request.
 //!
-//! A release with another hash of a key would apply a repeat a second time. With another fingerprint, it
-//! would refuse the repeat.
+//! With a different hash of the key, an upgraded node would apply a repeated command a second time. With a different
+//! fingerprint, it would refuse the repeat.
 
 use std::fs;
 
@@ -10,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::golden;
 
+/// Sends the recorded commands of `client`, and looks for their hashes in the log file. `None` is an anonymous client.
 async fn check_hashes(client: Option<&str>) {
     let secure = client.is_some();
     let settings = Settings { nodes: 1, http: true, secure, ..Settings::default() };

@@ -1,4 +1,4 @@
-//! Names, types and labels of all metrics, also of those that a node shows only after a rare event.
+//! Tests that each released metric keeps its name, type and labels, even if a node shows it only after a rare event.
 
 use quorate_runtime::metrics::{
     Entry, File, HttpOutcome, HttpRoute, InStage, Metrics, ModuleInfo, Peer, Reason, RequestKind,
@@ -13,6 +13,7 @@ use super::{golden, releases};
 fn released_metrics_keep_their_names_types_and_labels() {
     let (metrics, slug) = (Metrics::new(), Slug("any"));
     let (peer, reason) = (Peer { peer: 1 }, Reason { reason: slug });
+    // A metric with labels appears only once it has a series, so create one for each, with arbitrary values.
     macro_rules! show {
         ($($($family:ident),+: $labels:expr;)+) => {
             $($(drop(metrics.$family.get_or_create(&$labels));)+)+
@@ -44,11 +45,13 @@ fn released_metrics_keep_their_names_types_and_labels() {
         for line in golden(&release, "metrics.txt").lines() {
             let mut words = line.split(' ');
             let (name, kind) = (words.next().unwrap(), words.next().unwrap());
+            // Leave out the metrics of 0.1.0 that counted something which nodes no longer do.
             if !WITHOUT_SUBJECT.contains(&name) {
                 let labels: Value = words.map(|label| (label, true)).collect();
                 released[name] = json!({ "type": kind, "labels": labels });
             }
         }
+        // `missing` lists what the current metrics lack. That list must be empty.
         assert_eq!(missing(&released, &current, &release), [""; 0]);
     }
 }

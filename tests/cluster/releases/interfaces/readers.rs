@@ -1,4 +1,6 @@
-//! The types with which the CLI talks to nodes of earlier and later releases.
+//! Tests that the JSON types of the admin API let the CLI talk to nodes of earlier and later releases.
+//!
+//! The answers of earlier nodes were recorded for each release. For later nodes, the test adds unknown fields to them.
 
 use quorate_admin_api::{
     ActivatedModuleInfo, ActivationOptions, ApiError, DryRunReport, HashAt, Invitation, LimitsInfo,
@@ -10,12 +12,16 @@ use serde_json::{Value, from_value, json};
 
 use super::{golden, releases};
 
-/// Returns the successful answers of all releases to a request.
+/// Returns the recorded answers of all releases to a request, such as `GET /v1/status`.
+///
+/// Failed answers are left out, except for `GET /v1/sessions/none`. That request always fails, and so serves as the
+/// example of an error.
 fn answers(request: &str) -> Vec<Value> {
     let files = releases()
         .into_iter()
         .map(|version| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&version, f)));
     let files: Vec<_> = files.collect();
+    // Each line records one step. A step for the admin API has its request in `admin`, and its HTTP status in `code`.
     let steps = files.iter().flatten().flat_map(|file| file.lines());
     let steps = steps.map(|line| serde_json::from_str::<Value>(line).unwrap());
     let steps = steps.filter(|step| {
@@ -27,6 +33,7 @@ fn answers(request: &str) -> Vec<Value> {
     answers
 }
 
+/// Adds an unknown field to each object, as a later release might.
 fn with_later_fields(mut value: Value) -> Value {
     match &mut value {
         Value::Array(items) => {
@@ -48,6 +55,7 @@ fn answers_of_earlier_and_later_nodes_are_read() {
         ($($request:literal: $type:ty,)+) => {
             $(for answer in answers($request) {
                 let earlier: $type = from_value(answer.clone()).expect($request);
+                // No field of the answer is lost when it is written again.
                 assert_eq!(missing(&answer, &json!(earlier), $request), [""; 0]);
                 from_value::<$type>(with_later_fields(answer)).expect($request);
                 assert_eq!(from_value::<$type>(json!(earlier)).unwrap(), earlier);
@@ -72,6 +80,7 @@ fn answers_of_earlier_and_later_nodes_are_read() {
     assert_eq!(from_value::<Role>(json!("witness")).unwrap(), Role::Unknown);
 }
 
+/// A renamed field is read under either name, and written under both. `checkpoint` and `cut` are the old names.
 #[test]
 fn optional_fields_have_both_names() {
     let mut status = answers("GET /v1/status").remove(0);

@@ -5,7 +5,7 @@
 //!
 //! 1. Amounts are in euros.
 //! 2. An upgrade converts them to cents.
-//! 3. A second upgrade adds a note, and an index by owner is staged.
+//! 3. A second upgrade adds a note, and an index by owner is *staged*: filled in the background, but not yet read.
 //! 4. The upgrades are gone, and the sum is read through the index.
 
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 use crate::http::call;
 use crate::typescript::project::{Project, run, succeeded};
 
-/// More rows than a deployment compares with their indexes.
+/// A table counts as large above 4096 rows. For a smaller one, a deployment would compare all rows with the indexes.
 const ACCOUNTS: u64 = 4500;
 
 /// The source of all versions. [`build`] replaces the placeholders in capitals.
@@ -129,7 +129,8 @@ impl Ledger {
         Some((overview.applied_index, work))
     }
 
-    /// Kills the leader in the middle of the background work. Returns an index from that time.
+    /// Waits until the background work has begun, kills the leader, checks the sum, and restarts that node. Returns a
+    /// log index at which the work was under way.
     async fn interrupt_work(&mut self) -> u64 {
         let under_way = async || {
             self.pay().await;

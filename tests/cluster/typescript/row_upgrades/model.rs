@@ -1,8 +1,11 @@
 //! Compares upgrades of rows and staged indexes with a model, over random histories.
 //!
+//! An *upgrade* converts the rows of a table to a new version, and a *staged* index is not readable yet. After a
+//! deployment, a timer converts the rows and fills the index in small steps, which is the *background work*.
+//!
 //! A history mixes writes, single steps of the background work, and deployments of any variant in `variants.rs`,
 //! also of older ones. The model is a plain map, in which a deployment takes effect at once. After each action, a
-//! query must see the same rows as in the model, and both libraries must have stored the same bytes.
+//! query must see the same rows as in the model, and the Rust and TypeScript libraries must store the same bytes.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories.
 
@@ -23,6 +26,9 @@ const ACTIONS: usize = 30;
 const KEYS: u32 = 8;
 /// The number of different tags, which is so small that rows often share one.
 const TAGS: u32 = 14;
+/// The simulated time for one step of the background work, and for all of it.
+const STEP_MS: u64 = 1;
+const SETTLE_MS: u64 = 100;
 
 /// A row of the model. Its amount stays in euros, whichever variant is active.
 #[derive(Debug, Clone, Copy)]
@@ -81,8 +87,8 @@ impl Model {
         self.rows.values().map(|row| row.tag).filter(is_shared).collect()
     }
 
-    /// Returns the expected answer of [`Library::view`]: the rows by key, by a scan, by owner, and by tag. Each row
-    /// is `[key, amount, tag, owner]`.
+    /// Returns the expected answer of [`Library::view`]. It is one list that repeats the rows as read by key, by a
+    /// scan, by owner, and, if that index is readable, by tag. Each row is `[key, amount, tag, owner]`.
     fn view(&self) -> Value {
         let by_key: Vec<_> = self
             .rows
@@ -94,7 +100,8 @@ impl Model {
         let mut by_tag =
             if self.active.tag_index == TagIndex::Readable { by_key.clone() } else { Vec::new() };
         by_tag.sort_by_key(|(_, _, tag, _)| *tag);
-        json!([by_key.clone(), by_key, by_owner, by_tag].concat())
+        let by_scan = by_key.clone();
+        json!([by_key, by_scan, by_owner, by_tag].concat())
     }
 
     /// Runs an action in the model and in each library.
@@ -119,12 +126,13 @@ impl Model {
                 call(json!({ "remove": { "key": key } }), None);
                 self.rows.remove(&key);
             }
-            Action::Step => libraries.iter_mut().for_each(|library| library.advance(1)),
+            Action::Step => libraries.iter_mut().for_each(|library| library.advance(STEP_MS)),
             Action::Settle => {
-                libraries.iter_mut().for_each(|library| library.advance(100));
+                libraries.iter_mut().for_each(|library| library.advance(SETTLE_MS));
                 self.assert_settled(&libraries[0].data());
             }
             Action::Deploy(next) => {
+                // `MillsOnly` can convert rows neither from nor to euros.
                 let versions = [self.active.rows, next.rows];
                 let lacks_upgrade =
                     versions.contains(&Rows::Euros) && versions.contains(&Rows::MillsOnly);
@@ -143,7 +151,8 @@ impl Model {
     }
 
     /// Checks in the stored bytes that the background work is complete: all rows are converted, and a staged index
-    /// is filled. No query can see this, and the deployment of a small table would repair it.
+    /// is filled. Queries cannot show this: they convert rows as they read, and cannot read a staged index. Nor can a
+    /// later deployment, because it finishes the work itself if the table is small.
     fn assert_settled(&self, data: &Data) {
         // Returns the stored keys that have this prefix, without it.
         let keys = |prefix: &[u8]| -> Vec<Vec<u8>> {
@@ -172,7 +181,7 @@ impl Model {
     }
 }
 
-/// Prints the history if the test fails.
+/// The actions so far, which are printed if the test fails.
 struct History {
     seed: u64,
     actions: Vec<Action>,

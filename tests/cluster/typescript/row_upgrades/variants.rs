@@ -105,6 +105,7 @@ struct LaterRow {
     amount: u64,
     tag: u8,
     owner: u8,
+    /// The field that version 3 adds. It is always 1.
     room: u8,
 }
 
@@ -114,19 +115,19 @@ impl From<Row> for LaterRow {
     }
 }
 
-const CENTS: Upgrade<Row, Row> =
+const ROWS_TO_CENTS: Upgrade<Row, Row> =
     Upgrade::new(2, |row: Row| Row { amount: 100 * row.amount, ..row })
         .back(|row| Row { amount: row.amount / 100, ..row });
-const MILLS: Upgrade<Row, LaterRow> =
+const ROWS_TO_MILLS: Upgrade<Row, LaterRow> =
     Upgrade::new(3, |row: Row| LaterRow { amount: 10 * row.amount, ..row.into() })
         .back(|LaterRow { amount, tag, owner, .. }| Row { amount: amount / 10, tag, owner });
 
 /// Declares one variant in Rust, as `$name::Module`.
 ///
-/// `$version` is its state version, `$index` the constant of its index by tag, if any, and `$versions` the method
-/// calls that declare the upgrades of the table.
+/// `$row` is the type of its rows, and `$index` is `STAGED`, `READABLE` or nothing. `$upgrades` are the method calls
+/// that declare the upgrades of the table. The query `view` reads the keys 0 to 7, which are all that the model uses.
 macro_rules! variant {
-    ($name:ident, $version:literal, $row:ty, [$($index:ident)?], $($versions:tt)*) => {
+    ($name:ident, $state_version:literal, $row:ty, [$($index:ident)?], $($upgrades:tt)*) => {
         #[allow(dead_code, reason = "a variant has at most one index of the tag")]
         mod $name {
             use super::*;
@@ -134,11 +135,12 @@ macro_rules! variant {
             const BY_OWNER: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
             const READABLE: Index<u8, u32, $row> = Index::unique("rows-by-tag", |row| Some(row.tag));
             const STAGED: Index<u8, u32, $row> = READABLE.staged();
-            const TABLE: Table<u32, $row> = Table::new("rows", &[&BY_OWNER $(, &$index)?]).rows_per_step(1)$($versions)*;
+            const TABLE: Table<u32, $row> =
+                Table::new("rows", &[&BY_OWNER $(, &$index)?]).rows_per_step(1)$($upgrades)*;
 
             pub(super) struct Module;
 
-            #[module(name = "counter", state_version = $version, collections(TABLE))]
+            #[module(name = "counter", state_version = $state_version, collections(TABLE))]
             impl Module {
                 #[command]
                 fn put(cx: &mut Context<Self>, key: u32, amount: u64, tag: u8, owner: u8) -> Result<()> {
@@ -168,31 +170,31 @@ macro_rules! variant {
 
 /// Declares the three variants for one version of the rows, one for each [`TagIndex`].
 macro_rules! variants {
-    ([$absent:ident $staged:ident $readable:ident], $version:literal, $row:ty, $($versions:tt)*) => {
-        variant!($absent, $version, $row, [], $($versions)*);
-        variant!($staged, $version, $row, [STAGED], $($versions)*);
-        variant!($readable, $version, $row, [READABLE], $($versions)*);
+    ([$absent:ident $staged:ident $readable:ident], $state_version:literal, $row:ty, $($upgrades:tt)*) => {
+        variant!($absent, $state_version, $row, [], $($upgrades)*);
+        variant!($staged, $state_version, $row, [STAGED], $($upgrades)*);
+        variant!($readable, $state_version, $row, [READABLE], $($upgrades)*);
     };
 }
 
 variants!([euros euros_staged euros_readable], 1, Row,);
-variants!([cents cents_staged cents_readable], 2, Row, .upgrades(&[&CENTS]));
-variants!([mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&CENTS, &MILLS]));
-variants!([only only_staged only_readable], 3, LaterRow, .version(2).upgrades(&[&MILLS]));
+variants!([cents cents_staged cents_readable], 2, Row, .upgrades(&[&ROWS_TO_CENTS]));
+variants!([mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&ROWS_TO_CENTS, &ROWS_TO_MILLS]));
+variants!([mills_only mills_only_staged mills_only_readable], 3, LaterRow, .version(2).upgrades(&[&ROWS_TO_MILLS]));
 
-/// A simulation of any variant in Rust. `Sim<M>` has its module in its type, so a deployment replaces the whole
-/// value.
-trait Running {
-    fn deploy(self: Box<Self>, variant: Variant) -> (Box<dyn Running>, Result<(), String>);
+/// A `Sim<M>` of any variant in Rust. Each variant is another type `M`, which this trait hides.
+trait AnySim {
+    /// Returns the simulation that continues, and the reason if the deployment was refused.
+    fn deploy(self: Box<Self>, variant: Variant) -> (Box<dyn AnySim>, Result<(), String>);
 
     fn machine(&mut self) -> &mut SimMachine;
 }
 
-impl<M: 'static> Running for Sim<M> {
+impl<M: 'static> AnySim for Sim<M> {
     fn deploy(
         self: Box<Self>,
         Variant { rows, tag_index: index }: Variant,
-    ) -> (Box<dyn Running>, Result<(), String>) {
+    ) -> (Box<dyn AnySim>, Result<(), String>) {
         // Turns the value of the variant into the type of its module.
         macro_rules! choose {
             ($($rows:ident: $absent:ident $staged:ident $readable:ident,)*) => {
@@ -209,7 +211,7 @@ impl<M: 'static> Running for Sim<M> {
             Euros: euros euros_staged euros_readable,
             Cents: cents cents_staged cents_readable,
             Mills: mills mills_staged mills_readable,
-            MillsOnly: only only_staged only_readable,
+            MillsOnly: mills_only mills_only_staged mills_only_readable,
         }
     }
 
@@ -221,7 +223,7 @@ impl<M: 'static> Running for Sim<M> {
 /// Deploys the module `N`. Returns the simulation, which still runs `M` if the deployment was refused.
 fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
     sim: Sim<M>,
-) -> (Box<dyn Running>, Result<(), String>) {
+) -> (Box<dyn AnySim>, Result<(), String>) {
     match sim.upgrade_to::<N>(b"") {
         Ok(sim) => (Box::new(sim), Ok(())),
         Err(failed) => (Box::new(failed.sim), Err(failed.why.to_string())),
@@ -230,7 +232,7 @@ fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
 
 /// The variants in Rust, which run natively. Empty before [`Library::start`].
 #[derive(Default)]
-pub(super) struct InRust(Option<Box<dyn Running>>);
+pub(super) struct InRust(Option<Box<dyn AnySim>>);
 
 impl Library for InRust {
     fn start(&mut self) {
@@ -238,8 +240,8 @@ impl Library for InRust {
     }
 
     fn deploy(&mut self, variant: Variant) -> Result<(), String> {
-        let (running, result) = self.0.take().unwrap().deploy(variant);
-        self.0 = Some(running);
+        let (sim, result) = self.0.take().unwrap().deploy(variant);
+        self.0 = Some(sim);
         result
     }
 
@@ -314,7 +316,7 @@ fn name(variant: Variant) -> Vec<u8> {
 impl InTypeScript {
     /// Builds all twelve variants.
     pub(super) fn build() -> Self {
-        // This compiler translates QuickJS only once for all variants.
+        // Each module contains QuickJS, which takes long to compile. This compiler does that once for all variants.
         let quorate = quorate_binary(Profile::current()).unwrap();
         let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]).patching();
         let config = Config { modules_max: ROWS.len() * TAG_INDEXES.len(), queries_max: 1 };

@@ -2,6 +2,9 @@
 //!
 //! The program declares a table with random types and three indexes, and writes to it. Meanwhile, [`Table`] applies
 //! the same writes to a map in Rust, and so can add the expected result of each read to the program.
+//!
+//! A random value ([`Drawn`]) has four forms. `given` is the JavaScript that the program passes in, and `read` is what
+//! it must get back. `json` is how it is stored as a value, and `key` is how it is encoded as a key.
 
 use std::collections::BTreeMap;
 
@@ -55,9 +58,9 @@ struct Table {
     b_fields: Vec<Drawn>,
     value_type: Type,
     /// The position of the unique index in [`INDEXES`]. If it is out of range, no index is unique.
-    unique: usize,
-    /// Whether rows have the record `tags`. The runtime in C leaves such rows to the library, so this covers both
-    /// paths.
+    unique_index: usize,
+    /// Whether rows have the record `tags`. The library in TypeScript handles such rows, and the runtime's code in C
+    /// handles simpler ones. So the test covers both.
     has_tags: bool,
     /// The rows by their encoded key.
     rows: BTreeMap<Vec<u8>, Row>,
@@ -73,13 +76,13 @@ impl Table {
             types.each_ref().map(|of| (0..5).map(|_| random.value(of)).collect());
         let [key, a, b] = types.each_ref().map(Type::source);
         let value_type = random.any_type(3);
-        let unique = random.below(2 * INDEXES.len());
+        let unique_index = random.below(2 * INDEXES.len());
         let has_tags = random.one_in(2);
 
         let value = value_type.source();
         let tags = if has_tags { ", tags: t.record(t.null())" } else { "" };
         let declaration = format!(
-            "const unique = (at) => ({{ unique: at === {unique} }});
+            "const unique = (at) => ({{ unique: at === {unique_index} }});
 const Row = t.object({{ a: {a}, b: {b}.optional(), value: {value}{tags} }});
 const rows = table('rows', {key}, Row)
   .index('byA', {a}, (row) => row.a, unique(0))
@@ -88,7 +91,7 @@ const rows = table('rows', {key}, Row)
         );
         let rows = BTreeMap::new();
         let lines = vec![declaration];
-        Self { keys, a_fields, b_fields, value_type, unique, has_tags, rows, lines }
+        Self { keys, a_fields, b_fields, value_type, unique_index, has_tags, rows, lines }
     }
 
     /// Adds a random write to the program and to the model, followed by a check of the row.
@@ -140,9 +143,11 @@ const rows = table('rows', {key}, Row)
     /// Returns the statement that stores a row. Stores it in the model too, unless the unique index must refuse it.
     fn set(&mut self, row: Row) -> String {
         let set = format!("rows.set(cx, {}, {})", row.key.given, row.value.given);
-        let unique = |row: &Row| row.fields.get(self.unique).cloned().flatten();
+        let unique_field = |row: &Row| row.fields.get(self.unique_index).cloned().flatten();
         let mut others = self.rows.values().filter(|other| other.key.key != row.key.key);
-        if unique(&row).is_some() && others.any(|other| unique(other) == unique(&row)) {
+        let field = unique_field(&row);
+        let is_duplicate = field.is_some() && others.any(|other| unique_field(other) == field);
+        if is_duplicate {
             return format!("expectError(() => {set}, /has the same field/);");
         }
         self.rows.insert(row.key.key.clone(), row);

@@ -39,7 +39,7 @@ pub(super) enum Type {
     Json,
     Optional(Box<Type>),
     Nullable(Box<Type>),
-    /// A field that can be both null and absent.
+    /// A field that can be null or absent, with different meanings: in an update, "clear it" and "keep it".
     Patch(Box<Type>),
     /// A field with a default.
     Default(Box<Type>, Drawn),
@@ -76,7 +76,7 @@ impl Type {
             Self::Record(item) => format!("t.record({})", item.source()),
             Self::Object(fields) => {
                 let fields = fields.iter().map(|(name, field)| (*name, field.source()));
-                format!("t.object({})", literal(fields))
+                format!("t.object({})", object_literal(fields))
             }
             Self::Union(variants) => format!("t.union({})", list(variants)),
             Self::Tree(item) => format!(
@@ -116,8 +116,14 @@ impl Drawn {
         Self::new(json!(text), json!(text)).with_key(&text)
     }
 
+    /// Returns the `undefined` of an optional type, which is stored as null.
     pub(super) fn undefined() -> Self {
         Self::new("undefined", Value::Null)
+    }
+
+    /// Returns the `undefined` of a [`Type::Patch`], which is not stored at all.
+    fn absent() -> Self {
+        Self::new("undefined", "")
     }
 
     /// Returns an array or a tuple.
@@ -136,8 +142,10 @@ impl Drawn {
         let written = fields.iter().filter(|(_, field)| !field.json.is_empty());
         let written = written.map(|(name, field)| format!("{}:{}", json!(name), field.json));
         Self {
-            given: literal(fields.iter().rev().map(|(name, field)| (*name, field.given.clone()))),
-            read: literal(fields.iter().map(|(name, field)| (*name, field.read.clone()))),
+            given: object_literal(
+                fields.iter().rev().map(|(name, field)| (*name, field.given.clone())),
+            ),
+            read: object_literal(fields.iter().map(|(name, field)| (*name, field.read.clone()))),
             json: format!("{{{}}}", joined(written)),
             key: Vec::new(),
         }
@@ -155,7 +163,7 @@ pub(super) fn joined(items: impl Iterator<Item = String>) -> String {
 }
 
 /// Returns an object literal. The names are in brackets, which makes `__proto__` a name like any other.
-fn literal<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> String {
+fn object_literal<'a>(fields: impl Iterator<Item = (&'a str, String)>) -> String {
     format!("{{{}}}", joined(fields.map(|(name, value)| format!("[{}]:{value}", json!(name)))))
 }
 
@@ -213,6 +221,7 @@ impl Random {
     /// Returns a type that has neither null nor undefined.
     fn non_null_type(&mut self, depth: usize) -> Type {
         let inner = depth.saturating_sub(1);
+        // The cases from 3 on contain other types.
         match self.below(if depth == 0 { 3 } else { 12 }) {
             0 => Type::Float,
             1 | 2 => self.key_type(),
@@ -290,15 +299,12 @@ impl Random {
             }
             Type::Literal(text) => Drawn::text(text),
             Type::Json => self.json(2),
+            // The guards in these arms draw, too. If a guard is false, a later arm handles the same type.
             Type::Optional(_) if self.one_in(3) => Drawn::undefined(),
             Type::Nullable(_) | Type::Patch(_) if self.one_in(3) => null,
             Type::Patch(inner) => {
                 let value = self.value(inner);
-                if value.read == "undefined" || self.one_in(2) {
-                    Drawn::new("undefined", "")
-                } else {
-                    value
-                }
+                if value.read == "undefined" || self.one_in(2) { Drawn::absent() } else { value }
             }
             Type::Default(_, value) if self.one_in(2) => {
                 Drawn { given: "undefined".to_owned(), ..value.clone() }
@@ -342,7 +348,7 @@ impl Random {
         Drawn::object(&[("item", self.value(item)), ("children", Drawn::list(&children))])
     }
 
-    /// Draws 64 bits, which are often at or next to a limit of an integer type.
+    /// Draws 64 bits: a value at a limit of an integer type, a random one, or a random one of a random length.
     fn bits(&mut self) -> u64 {
         let edge = 1_u64 << self.pick(&[0_u32, 7, 15, 31, 53, 63]);
         let any = self.0.next_u64();
@@ -369,7 +375,8 @@ impl Random {
         }
     }
 
-    /// Draws a sum of prices, a random finite number, a special one, or a large integer.
+    /// Draws a sum of two prices, which often has a rounding error, a random finite number, one of [`FLOATS`], or a
+    /// large integer.
     fn float(&mut self) -> f64 {
         let mut price = || self.below(100_000) as f64 / 100.0;
         let sum = price() + price();
@@ -385,16 +392,17 @@ impl Random {
         value
     }
 
-    /// Draws a timestamp. JavaScript has it in milliseconds, so one in the far future has no fraction.
+    /// Draws a timestamp. JavaScript has it as a `number` of milliseconds, whose fraction is the microseconds.
     fn timestamp(&mut self) -> Drawn {
         let is_far = self.one_in(4);
+        // A `number` can hold 53 bits of whole milliseconds, or 52 bits of microseconds.
         let micros = if is_far { (self.bits() >> 11) * 1000 } else { self.bits() >> 12 };
         let value = Timestamp::from_micros(micros);
         let source = format!("{}.{:03}", micros / 1000, micros % 1000);
         let drawn = Drawn::new(&source, json!(value)).with_key(&value);
-        // A timestamp has whole microseconds. So a further digit, where the number has room for one, must be
-        // dropped.
-        if micros < 1 << 40 { Drawn { given: format!("{source}3"), ..drawn } } else { drawn }
+        // If the `number` has room for it, give 0.3 microseconds more, which the library must drop.
+        let has_room_for_a_digit = micros < 1 << 40;
+        if has_room_for_a_digit { Drawn { given: format!("{source}3"), ..drawn } } else { drawn }
     }
 
     /// Draws a value of `t.json()`.
@@ -410,7 +418,8 @@ impl Random {
                 Drawn::new(format!("{value}n"), value)
             }
             5 => {
-                // JavaScript does not tell `5.0` from `5`.
+                // JavaScript does not tell `5.0` from `5`, so the library stores a whole number as an integer.
+                // Comparing the bits keeps -0.0 a float.
                 let value = self.float();
                 let is_integer = (value as i64 as f64).to_bits() == value.to_bits()
                     && value.abs() <= SAFE_INTEGER_MAX as f64;

@@ -1,8 +1,11 @@
 //! Simulates nodes that lose their disk, and replace themselves in their seat.
 //!
-//! A wiped node goes through three states. First it *waits*: it runs with an empty disk, under the number of its seat, and is in
-//! `Cluster::waiting`. Then the leader *admits* it, and it stores its new id. [`Cluster::tend_seats`] notices that, and restarts
-//! it as an ordinary node in `Cluster::nodes`, as `quorate serve` would. It can lose power at any of these points.
+//! A seat is a stable number in the configuration. The id modulo 1,000 is the seat, so node 1002 may succeed node 2.
+//!
+//! A wiped node goes through three states. First it *waits*: it runs with an empty disk, under the number of its seat,
+//! and is in `Cluster::waiting`. Then the leader *admits* it, and it stores its new id. [`Cluster::tend_seats`] notices
+//! that, and restarts it as an ordinary node in `Cluster::nodes`, as `quorate serve` would. It can lose power at any of
+//! these points.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +40,7 @@ impl Cluster {
             membership.is_committed && !membership.voters.is_joint() && status.has_committed;
         // One spare node without a vote is normal.
         let has_enough_voters = voters.len() >= 3 && membership.members.len() <= voters.len() + 1;
+        // A `replaces` of 0 means that the member replaces no node.
         let is_as_planned = plan.members.values().all(|planned| planned.replaces == 0)
             && plan.members.keys().eq(membership.members.keys());
         let all_run = plan.members.keys().copied().eq(self.running().map(|(id, _)| id));
@@ -67,7 +71,8 @@ impl Cluster {
         self.nodes.iter().find(|(_, node)| node.seat == Some(seat)).map(|(id, _)| *id)
     }
 
-    /// Returns true if the seat of the lost node `id` has a waiting node or a successor, so that no operator must remove it.
+    /// Returns true if the seat of the lost node `id` has a waiting node or a successor, so that no operator must
+    /// remove it.
     pub(super) fn heals_itself(&self, id: u64) -> bool {
         let seat = seat_of(id);
         self.waiting.contains_key(&seat) || self.successor_in(seat).is_some_and(|new| new > id)
@@ -94,22 +99,27 @@ impl Cluster {
         for (seat, mut waiting) in std::mem::take(&mut self.waiting) {
             if let Some((host, peers)) = waiting.running.take() {
                 let is_admitted = host.group.formation().admitted().now_or_never().is_some();
+                // All zeros means no cluster.
                 let has_joined = host.group.local_node().cluster() != [0; 16];
-                // Leave the node waiting, unless its peers have moved. An operator would then restart it with their new addresses.
-                if !is_admitted && !has_joined && peers == self.peers() {
+                let still_waits = !is_admitted && !has_joined;
+                // If the peers have moved, restart the node with their new addresses, as an operator would.
+                if still_waits && peers == self.peers() {
                     waiting.running = Some((host, peers));
                     self.waiting.insert(seat, waiting);
                     continue;
                 }
+                // A waiting node runs under the number of its seat, which was the id of the seat's first node. So it
+                // must not join under that number.
                 if has_joined {
                     self.invariants.check_disk(seat);
                 }
                 self.network.remove(&host.address);
                 // Like `kill -9`: the disk keeps all writes.
-                host.disk.lose_power(&mut |_| 1);
+                let keep_write = 1;
+                host.disk.lose_power(&mut |_| keep_write);
                 host.switch_off().await;
             }
-            // The compiler refuses deeper futures, so this one is boxed.
+            // Boxing keeps the type of the future within the compiler's recursion limit.
             Box::pin(self.start_in_seat(seat, waiting.node)).await;
         }
     }
@@ -121,7 +131,9 @@ impl Cluster {
         if has_no_id {
             let settings = self.settings_of(seat, &node);
             let settings = quorate_node::Settings { may_form: false, ..settings };
-            let (_, started) = self.start_with(settings, 0, node.disk.clone(), START_TIME).await;
+            let wall_offset_us = 0;
+            let (_, started) =
+                self.start_with(settings, wall_offset_us, node.disk.clone(), START_TIME).await;
             let Some(Ok(host)) = started else {
                 self.trace.violation(format_args!("the node of seat {seat} does not start"));
                 return;
@@ -143,8 +155,9 @@ impl Cluster {
         self.start(id).await;
     }
 
-    /// Cuts the power during the first start under a new id, in which the node replaces the files with which it has
-    /// waited. It must not forget the id.
+    /// Cuts the power during a node's first start under its new id, and checks that the node still knows this id.
+    ///
+    /// That start is risky, because the node replaces the files that it has used while it waited.
     async fn interrupt_start(&mut self, id: u64, disk: MemoryDisk) {
         // The disk fails at one of its next 60 changes.
         disk.arm(Some(Fault::Change(self.random.next_u64() % 60)));

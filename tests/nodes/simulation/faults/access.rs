@@ -1,7 +1,8 @@
 //! Revokes the keys of clients, together with faults that could undo a revocation.
 //!
-//! Each change of the list of clients has a version. A node *confirms* a version once it uses it and has flushed it, and an
-//! operator relies on that. `invariants/access.rs` checks that no node admits a key again after confirming its revocation.
+//! Each change of the list of clients has a version. A node *confirms* a version once it uses it and has flushed it,
+//! and an operator relies on that. `invariants/access.rs` checks that no node admits a key again after confirming its
+//! revocation.
 
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ impl Faults {
             Revocation::WhileBehind => {
                 let node = self.node(cluster);
                 cluster.kill(node).await;
+                // Wait a random number of milliseconds before and after the revocation. The leader may purge its log
+                // meanwhile, and the node then needs a snapshot.
                 self.wait(2_000, 4_000).await;
                 let Some(version) = self.revoke(cluster).await else { return };
                 self.wait(2_000, 6_000).await;
@@ -93,6 +96,7 @@ impl Faults {
     fn plan_change(&mut self, leader: &RaftGroup) -> AccessChange {
         // The disk of the leader may have failed.
         let list = query::access_list(&*leader.state().view()).unwrap_or_default();
+        // The keys come from the file `clients` and from the replicated list.
         let mut keys = admitted(&file(), &list);
         let chosen = self.below(keys.len() as u64) as usize;
         let ClientKey { name, key, .. } = keys.swap_remove(chosen);
@@ -105,6 +109,7 @@ impl Faults {
         };
         let add = vec![added];
         let revoke = vec![RevokedKey { name, key }];
+        // The simulated cluster has no key of its own.
         AccessChange { replaces: list.version, cluster_key: [0; 32], add, revoke }
     }
 }
@@ -114,12 +119,13 @@ fn leader(cluster: &Cluster) -> Option<&RaftGroup> {
     cluster.running().find(|(other, _)| *other == id).map(|(_, group)| group)
 }
 
-/// Sends a change to the leader. If that acknowledges it in time, tells the invariants, and returns the new version.
+/// Sends a change to the leader. If the leader acknowledges it in time, tells the invariants, and returns the new
+/// version.
 async fn send(cluster: &Cluster, change: AccessChange) -> Option<u64> {
     let leader = leader(cluster)?;
     let key = change.revoke[0].key;
     let version = change.replaces + 1;
-    // The compiler refuses deeper futures, so this one is boxed.
+    // Boxing keeps the type of the future within the compiler's recursion limit.
     let answer = timeout(CHANGE_TIME, Box::pin(leader.change_access(change))).await.ok()?;
     answer.ok()?;
     let members = leader.consensus().members().into_keys().collect();
@@ -132,7 +138,12 @@ async fn confirm(cluster: &Cluster, nodes: &[u64], version: u64) -> bool {
     let has_confirmed = |(id, group): &(u64, &RaftGroup)| {
         let node = group.local_node().name().node;
         let confirmed = group.access().confirmed_version();
-        nodes.contains(id) && cluster.invariants().access_confirmed(node, confirmed) >= version
+        if !nodes.contains(id) {
+            return false;
+        }
+        // Tell the invariants what the operator has seen, so that they hold the node to it.
+        let recorded = cluster.invariants().access_confirmed(node, confirmed);
+        recorded >= version
     };
     let waiting = async {
         while cluster.running().filter(has_confirmed).count() < nodes.len() {

@@ -1,4 +1,4 @@
-//! Changes of the members, and crashes during them.
+//! Faults of the simulation that change the members of the cluster, some with a crash during the change.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ pub(super) enum Change {
     Remove,
     /// An operator does not want a node to lead.
     Drain,
-    /// A node moves to another address.
+    /// A node moves to a new address.
     MoveOne,
-    /// All nodes move to other addresses at the same time.
+    /// All nodes move to new addresses at the same time.
     MoveAll,
 }
 
@@ -31,6 +31,8 @@ const CHANGE_TIME_MAX: Duration = Duration::from_secs(8);
 const JOIN_MS: u64 = 60;
 
 impl Faults {
+    /// Makes the change, and then lets the cluster run for a while. `self.wait(a, b)` sleeps for a random time between
+    /// `a` and `b` milliseconds.
     pub(super) async fn change_members(&mut self, change: Change, cluster: &mut Cluster) {
         let node = self.leader_or_any(cluster);
         match change {
@@ -69,7 +71,7 @@ impl Faults {
                 }
             }
             Change::Remove => {
-                // Three nodes are left.
+                // At least three nodes must remain, so a small cluster grows first.
                 if cluster.planned() > 3 || self.join(None, cluster).await {
                     cluster.remove(node).await;
                 }
@@ -78,6 +80,7 @@ impl Faults {
                 cluster.set_drained(node, true);
             }
             Change::MoveOne | Change::MoveAll => {
+                // If all move, leave out a node that may not know the members yet. It could not find them again.
                 let mut moving = cluster.ids();
                 moving.retain(|id| match change {
                     Change::MoveOne => *id == node,
@@ -95,7 +98,7 @@ impl Faults {
         self.wait(100, 4_000).await;
     }
 
-    /// Returns true if a new node has joined.
+    /// Invites and starts a new node, which may replace an existing one. Returns true if it has joined.
     async fn join(&mut self, replaces: Option<u64>, cluster: &mut Cluster) -> bool {
         let Some(node) = cluster.invite(replaces).await else {
             self.trace.event("fault", "no node can join");

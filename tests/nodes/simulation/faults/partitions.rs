@@ -1,4 +1,4 @@
-//! Network partitions.
+//! Faults of the simulation that partition the network. The links stay cut until `faults.rs` heals them.
 
 use super::Faults;
 use crate::simulation::cluster::Cluster;
@@ -25,11 +25,12 @@ pub(super) enum Shape {
     OneWayOut,
     /// Cuts one link in one direction.
     OneLinkOneWay,
-    /// Cuts all links one after the other, and restores them in another order.
+    /// Cuts all links one after the other, and restores them in a different order.
     OneByOne,
 }
 
 impl Faults {
+    /// Cuts the links of a shape, with the nodes in random roles, and lets the partition last for a while.
     pub(super) async fn partition(&mut self, shape: Shape, cluster: &Cluster) {
         let mut nodes = cluster.ids();
         self.shuffle(&mut nodes);
@@ -40,40 +41,45 @@ impl Faults {
                     nodes.retain(|id| *id != leader);
                     nodes.insert(0, leader);
                 }
-                let size = match shape {
-                    Shape::LeaderInMinority => {
-                        let largest = (count as u64 - 1) / 2;
-                        1 + self.below(largest.max(1)) as usize
-                    }
-                    _ => count / 2 + 1,
+                let size = if shape == Shape::LeaderInMinority {
+                    let largest_minority = (count as u64 - 1) / 2;
+                    1 + self.below(largest_minority.max(1)) as usize
+                } else {
+                    count / 2 + 1
                 };
-                let (side, other) = nodes.split_at(size);
-                self.separate(side, other);
+                let (leader_side, other) = nodes.split_at(size);
+                self.separate(leader_side, other);
             }
             Shape::EachAlone => self.cut_where(&nodes, |_, _| true),
             Shape::Bridge => {
-                let half = count / 2;
-                let side = |at: usize| at.cmp(&half);
-                self.cut_where(&nodes, |a, b| side(a) as i8 * side(b) as i8 == -1);
+                // Cut the links between the nodes before the bridge and those after it.
+                let bridge = count / 2;
+                self.cut_where(&nodes, |from, to| from.min(to) < bridge && bridge < from.max(to));
             }
             Shape::Ring => self.cut_where(&nodes, |from, to| {
-                let steps = (to + count - from) % count;
-                steps != 1 && (count == 3 || steps != count - 1)
+                let is_to_next = to == (from + 1) % count;
+                let is_to_previous = from == (to + 1) % count;
+                // Among three nodes, the links to both neighbours would be all links.
+                let stays = is_to_next || (is_to_previous && count != 3);
+                !stays
             }),
+            // The nodes are shuffled, so position 0 is a random one.
             Shape::OneWayIn => self.cut_where(&nodes, |from, _| from == 0),
             Shape::OneWayOut => self.cut_where(&nodes, |_, to| to == 0),
             Shape::OneLinkOneWay => self.cut_where(&nodes, |from, to| (from, to) == (0, 1)),
             Shape::OneByOne => return self.one_by_one(&nodes).await,
         }
-        // Sessions expire during the longest partitions.
+        // The partition lasts 1 to 11 s. Sessions expire during the longest ones.
         self.wait(1_000, 11_000).await;
     }
 
     /// Cuts the links between two groups of nodes. In half of the cases, all clients are in one of
     /// the groups.
     fn separate(&mut self, side: &[u64], other: &[u64]) {
-        let party = |nodes: &[u64]| nodes.iter().copied().map(Party::Node).collect::<Vec<_>>();
-        let (mut side, mut other) = (party(side), party(other));
+        let parties = |nodes: &[u64]| nodes.iter().copied().map(Party::Node).collect::<Vec<_>>();
+        let mut side = parties(side);
+        let mut other = parties(other);
+        // The workload has the clients from 1 on. Client 0 reads the final state.
         let clients = (0..=CLIENTS).map(Party::Client);
         match self.below(4) {
             0 => side.extend(clients),
@@ -100,6 +106,7 @@ impl Faults {
         }
     }
 
+    /// Carries out [`Shape::OneByOne`], with 100 to 900 ms between two changes.
     async fn one_by_one(&mut self, nodes: &[u64]) {
         let mut links: Vec<_> = links(nodes.len()).collect();
         for is_cutting in [true, false] {

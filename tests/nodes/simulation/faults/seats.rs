@@ -1,6 +1,8 @@
 //! Faults in which a voter loses its disk, and must replace itself in its seat.
 //!
-//! `cluster/seats.rs` runs the wiped node. The danger is that it votes with an empty log, as if it were its former self.
+//! A seat is a stable number in the configuration. The wiped node *waits* under that number, until the leader *admits*
+//! it with a new id as the *successor*. `cluster/seats.rs` runs it. The danger is that it votes with an empty log under
+//! its old id.
 
 use std::time::Duration;
 
@@ -34,6 +36,8 @@ const STEPS_MAX: u32 = 500;
 
 impl Faults {
     /// Waits until the cluster can survive the loss of one disk, and then wipes one.
+    ///
+    /// `self.wait(a, b)` sleeps for a random time between `a` and `b` milliseconds.
     pub(super) async fn wipe_seat(&mut self, wipe: Wipe, cluster: &mut Cluster) {
         self.heal(cluster).await;
         let Some(voters) = tend_until(cluster, Cluster::settled_voters).await else {
@@ -55,7 +59,8 @@ impl Faults {
                 }
             }
             Wipe::WithCrash => {
-                // The plan then has the running nodes, the wiped one, and its successor.
+                // Wait for the admission. `ids()` lacks the wiped node, so the membership plan has one node more. Once
+                // the plan also has the successor, it has two more.
                 let has_planned_successor = |cluster: &Cluster| {
                     if cluster.planned() > cluster.ids().len() + 1 { Some(()) } else { None }
                 };
@@ -76,7 +81,7 @@ impl Faults {
     /// Commits commands on a bare majority, wipes one follower of it, and lets that node reach only the nodes that
     /// lag. If the wiped node voted, it would help one of them to become the leader, and the commands would be lost.
     async fn wipe_while_others_lag(&mut self, mut voters: Vec<u64>, cluster: &mut Cluster) {
-        // The leader comes first, and then the other nodes of the smallest majority.
+        // Put the leader first (`false` sorts before `true`), so that it is part of the majority.
         self.shuffle(&mut voters);
         voters.sort_by_key(|node| Some(*node) != cluster.leader());
         let (current, lagging) = voters.split_at(voters.len() / 2 + 1);

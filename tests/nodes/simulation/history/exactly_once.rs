@@ -39,6 +39,7 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
     Ok(())
 }
 
+/// Checks the timer of the command `number`. `set` is the number of times that the command took effect.
 fn check_timer(
     number: u64,
     outcome: Outcome,

@@ -1,6 +1,9 @@
 //! Linearizability check of each register and of the total. It does not use any log index.
 //!
-//! The check searches an order of the operations that explains all answers. Operations that did not
+//! The module of the simulation stores a few numbered registers, and a total to which commands add. Each of them is an
+//! *object* that is checked alone.
+//!
+//! The check searches for an order of the operations that explains all answers. Operations that did not
 //! overlap keep their order. This is the algorithm of Wing and Gong with the cache of Lowe. A
 //! command with an unknown outcome may take effect at any time after its start, or never.
 
@@ -9,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Events, Outcome};
 use crate::simulation::model::{Action, Query};
 
-/// Largest number of search steps for one object. The check fails if it needs more.
+/// Maximum number of search steps for one object. The check fails if it needs more.
 const STEPS_MAX: usize = 2_000_000;
 
 /// Effect of an operation on its object, a number that starts at 0.
@@ -17,6 +20,7 @@ const STEPS_MAX: usize = 2_000_000;
 enum Effect {
     Add(u64),
     Put(u64),
+    /// The expected value, and the new one.
     Swap(u64, u64),
     Read,
 }
@@ -24,25 +28,32 @@ enum Effect {
 #[derive(Debug, Clone, Copy)]
 struct Operation {
     effect: Effect,
+    /// Start of the call, on a counter that orders all events.
     invoked: u64,
+    /// End of the call, or `u64::MAX` if its outcome is unknown.
     returned: u64,
     /// `None` if the outcome is unknown. The operation then may have had no effect.
     answer: Option<u64>,
 }
 
 impl Operation {
-    /// Returns the total before the operation, if its answer is known.
+    /// Returns the total before the operation, if its answer is known. Only for operations on the total.
     fn total_before(&self) -> Option<u64> {
-        Some(self.answer?.saturating_sub(self.effect.apply(0).0))
+        Some(self.answer?.saturating_sub(self.effect.amount()))
     }
 
     /// Returns the amount that the operation adds, if its outcome is unknown.
     fn unknown_amount(&self) -> Option<u64> {
-        self.answer.is_none().then(|| self.effect.apply(0).0)
+        if self.answer.is_none() { Some(self.effect.amount()) } else { None }
     }
 }
 
 impl Effect {
+    /// Returns the amount that the effect adds to the total. Only additions and reads apply to the total.
+    fn amount(self) -> u64 {
+        if let Self::Add(amount) = self { amount } else { 0 }
+    }
+
     /// Returns the new value of the object and the answer.
     fn apply(self, value: u64) -> (u64, u64) {
         match self {
@@ -115,51 +126,57 @@ fn objects(events: &Events) -> BTreeMap<Option<u32>, Vec<Operation>> {
     objects
 }
 
-/// A step of the search. The order so far contains all operations before `first`, and the later
-/// ones in `taken`.
+/// The beginning of an order, and a step of the search. It contains all operations before the position `first`, and
+/// those at the positions in `taken`. Their sequence is not kept, because only `value` matters for the rest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Prefix {
     first: usize,
     taken: BTreeSet<usize>,
+    /// The value of the object after these operations.
     value: u64,
 }
 
-/// Returns true if an order explains all answers, and `None` if the search takes too long. The
-/// operations are sorted by their start.
+/// Returns true if an order explains all answers, and `None` if the search takes too long. The operations must be
+/// sorted by their start.
+///
+/// The search is depth-first: it extends a prefix by each operation that can come next, and skips known prefixes.
 fn search(operations: &[Operation]) -> Option<bool> {
     let begin = Prefix { first: 0, taken: BTreeSet::new(), value: 0 };
     let mut tried = BTreeSet::from([begin.clone()]);
     let mut prefixes = vec![begin];
     let mut steps = 0;
-    // This is true for the total, and allows the shortcut below.
+    // This is true for the total, and allows the shortcut of `Gap`.
     let only_grows = operations
         .iter()
         .all(|operation| matches!(operation.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
         let left = || (prefix.first..operations.len()).filter(|at| !prefix.taken.contains(at));
+        // Operations with an unknown outcome may have had no effect, so the order need not contain them.
         if left().all(|at| operations[at].answer.is_none()) {
             return Some(true);
         }
 
         // The next operation must have started before any other one ended.
-        let returned = left().map(|at| operations[at].returned).min();
-        let returned = returned.expect("operations are left");
-        let started: Vec<_> = left().take_while(|at| operations[*at].invoked < returned).collect();
+        let first_end = left().map(|at| operations[at].returned).min();
+        let first_end = first_end.expect("operations are left");
+        let candidates: Vec<_> =
+            left().take_while(|at| operations[*at].invoked < first_end).collect();
 
-        // Additions with an unknown outcome must fill the gap to the next known total. Their order does not matter, so
-        // the largest comes first. Without this, the search tries all their subsets.
-        let known = left().filter(|_| only_grows).filter_map(|at| operations[at].total_before());
-        let Some(gap) = known.min().unwrap_or(prefix.value).checked_sub(prefix.value) else {
-            continue;
-        };
-        // An addition can be the largest one in the gap if it fits, and if those up to its size can fill the gap.
-        let can_be_largest = |amount: u64| {
-            let amounts = started.iter().filter_map(|at| operations[*at].unknown_amount());
-            amount <= gap && amounts.filter(|other| *other <= amount).sum::<u64>() >= gap
-        };
+        let mut gap = None;
+        if only_grows {
+            let next_total = left().filter_map(|at| operations[at].total_before()).min();
+            let Some(size) = next_total.unwrap_or(prefix.value).checked_sub(prefix.value) else {
+                // The prefix has added more than a remaining operation has seen.
+                continue;
+            };
+            gap = Some(Gap { size, operations, candidates: &candidates });
+        }
 
-        for &at in &started {
-            if only_grows && !operations[at].unknown_amount().is_none_or(can_be_largest) {
+        for &at in &candidates {
+            if let Some(gap) = &gap
+                && let Some(amount) = operations[at].unknown_amount()
+                && !gap.can_start_with(amount)
+            {
                 continue;
             }
             steps += 1;
@@ -180,7 +197,28 @@ fn search(operations: &[Operation]) -> Option<bool> {
     Some(false)
 }
 
+/// The difference between the total of a prefix, and the lowest total that a remaining operation has seen.
+///
+/// Only additions with an unknown outcome can fill it. Their order does not matter, so the search takes the largest
+/// first. Without this rule, it would try all their subsets.
+struct Gap<'a> {
+    size: u64,
+    operations: &'a [Operation],
+    /// The positions of the operations that can come next.
+    candidates: &'a [usize],
+}
+
+impl Gap<'_> {
+    /// Returns true if an addition of `amount` can be the largest one in the gap: it fits, and the additions up to its
+    /// size are enough. With the amounts 2, 3 and 8, a gap of 5 can start only with 3.
+    fn can_start_with(&self, amount: u64) -> bool {
+        let amounts = self.candidates.iter().filter_map(|at| self.operations[*at].unknown_amount());
+        amount <= self.size && amounts.filter(|other| *other <= amount).sum::<u64>() >= self.size
+    }
+}
+
 impl Prefix {
+    /// Appends the operation `at`, which leaves the object with this value.
     fn take(mut self, at: usize, value: u64) -> Self {
         self.value = value;
         self.taken.insert(at);

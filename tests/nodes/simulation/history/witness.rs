@@ -1,22 +1,37 @@
-//! Strict serializability check with the order of the log.
+//! Checks that the answers of a simulation are strictly serializable. The order of the log is the *witness*: the one
+//! serial order that must explain them.
 //!
-//! A [`Model`] executes the commands in the order of the log, and must give the same answers. A
-//! command that ended before another one started must come first in the log. A query must see
-//! everything that was answered before the query started.
+//! A [`Model`] executes the commands in the order of the log, and must give the same answers. A command that ended
+//! before another one started must come first in the log. A query must see everything that was answered before the
+//! query started.
 
 use std::collections::BTreeMap;
 
 use super::{Command, Events, FinalState, Outcome, Read};
 use crate::simulation::model::{Model, Query};
 
+/// A command that took effect. The order of the fields sorts such commands as in the log.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LoggedCommand {
+    index: u64,
+    /// Position of the command in its log entry.
+    position: u64,
+    number: u64,
+}
+
 pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), String> {
     let mut order: Vec<_> = final_state
         .executed
         .iter()
-        .map(|(number, execution)| ((execution.index, execution.position), *number))
+        .map(|(number, execution)| LoggedCommand {
+            index: execution.index,
+            position: execution.position,
+            number: *number,
+        })
         .collect();
     order.sort_unstable();
-    if order.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+    let log_position = |command: &LoggedCommand| (command.index, command.position);
+    if order.windows(2).any(|pair| log_position(&pair[0]) == log_position(&pair[1])) {
         return Err("witness: two commands have the same position in the log".to_owned());
     }
     let states = replay(events, &order)?;
@@ -29,12 +44,14 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
     Ok(())
 }
 
-/// Returns the state of the model after each log entry with commands.
-fn replay(events: &Events, order: &[((u64, u64), u64)]) -> Result<BTreeMap<u64, Model>, String> {
+/// Executes the commands in the model, and checks their responses and their order in time. Returns the state of the
+/// model after each log entry with commands, by index.
+fn replay(events: &Events, order: &[LoggedCommand]) -> Result<BTreeMap<u64, Model>, String> {
     let mut model = Model::default();
     let mut states = BTreeMap::from([(0, model.clone())]);
+    // The latest start of a command so far.
     let mut invoked_last = 0;
-    for ((index, _), number) in order {
+    for LoggedCommand { index, number, .. } in order {
         let Command { action, invoked, returned, outcome } = events.commands[number];
         if returned < invoked_last {
             return Err(format!(
@@ -57,6 +74,7 @@ fn replay(events: &Events, order: &[((u64, u64), u64)]) -> Result<BTreeMap<u64, 
     Ok(states)
 }
 
+/// Checks the answer to a query against the model at this log index.
 fn check_value(
     states: &BTreeMap<u64, Model>,
     query: Query,
@@ -73,6 +91,7 @@ fn check_value(
     Ok(())
 }
 
+/// Checks a query's answer, and that the query saw every command and query that ended before it started.
 fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Result<(), String> {
     let Read { query, invoked, value, index, .. } = *read;
     check_value(states, query, value, index)?;
@@ -97,6 +116,7 @@ fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Re
     }
 }
 
+/// Describes a query that has missed the command or query `missing` at the log index `at`.
 fn stale(read: &Read, at: u64, missing: std::fmt::Arguments<'_>) -> String {
     format!(
         "stale read: {:?} read the state at {}, but {missing} at {at} ended before it started",

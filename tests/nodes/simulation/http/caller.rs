@@ -1,10 +1,11 @@
 //! A simulated client that sends random commands and queries over HTTP, to random nodes.
 //!
 //! Each error of the HTTP API says whether the command was `applied`: `no`, `yes` or `unknown`. This client believes
-//! that, and records it in the history. The checks of the history then show whether it was true.
+//! that, and records it in the history, the list of all calls and answers of the run. The final checks of the history
+//! then show whether it was true.
 //!
-//! A command is repeated until an [`Attempt`] is final. Its outcome is unknown if an attempt may have taken effect and the
-//! client cannot safely repeat it: it has no idempotency key, or the key or the session has expired.
+//! A command is repeated until an [`Attempt`] is final. Its outcome is unknown if an attempt may have taken effect and
+//! the client cannot safely repeat it: it has no idempotency key, or the key or the session has expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,16 +29,19 @@ use crate::simulation::workload::{REGISTERS, WorkerContext};
 const KEY_HEADER: &str = "idempotency-key";
 /// The shorter lifetime of an idempotency key.
 const KEY_LIFETIME: Duration = Duration::from_secs(300);
+/// Operands stay below this, so that the total cannot overflow.
+const OPERAND_BOUND: u64 = 1 << 48;
 /// Longest pause between two requests.
 const PAUSE_MS_MAX: u64 = 700;
-/// The time limit of an impatient request. The client then repeats a command while its first attempt is still under way.
+/// The time limit of an impatient request. The client then repeats a command while its first attempt is still under
+/// way.
 pub(super) const IMPATIENT_TIME: Duration = Duration::from_millis(10);
 
 pub struct Caller {
     pub(super) context: WorkerContext,
     pub(super) id: u64,
     pub(super) name: Party,
-    /// The sequences of numbered commands, by the token of the user. `None` is the client itself.
+    /// The sequences of numbered commands, by the login token of the user. `None` is the client itself.
     pub(super) sequences: BTreeMap<Option<String>, Sequence>,
     random: ChaCha12Rng,
     /// Commands with an idempotency key that the module has executed.
@@ -46,6 +50,7 @@ pub struct Caller {
 
 /// A command that can be repeated with its idempotency key.
 struct SentCommand {
+    /// Number in the history.
     number: u64,
     request: Request,
     first_sent: Instant,
@@ -57,7 +62,7 @@ struct SentCommand {
 pub(super) struct Reply {
     /// The log index. Only a success has one.
     pub(super) index: Option<u64>,
-    /// The module's response, or else the problem.
+    /// The module's response, or else the problem: the JSON body of an error.
     pub(super) body: Value,
 }
 
@@ -70,12 +75,13 @@ pub(super) enum Attempt {
     SessionEnded,
     /// This attempt had no effect, but an earlier one may have had.
     NoEffect,
-    /// The outcome is unknown. The node may name the idempotency key that it has made.
+    /// The outcome is unknown. If the request had no idempotency key, the node may return one that it has generated.
     Unknown(Option<String>),
 }
 
 impl Caller {
     pub fn new(context: WorkerContext, id: u64) -> Self {
+        // Each client has its own stream of random numbers, from 100 on.
         let random = generator(context.seed, 100 + id);
         Self {
             context,
@@ -90,14 +96,14 @@ impl Caller {
     /// Sends requests until `stop` is set.
     pub async fn run(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
-            let number = self.below(1 << 48);
+            let operand = self.below(OPERAND_BOUND);
             let register = self.below(REGISTERS.into()) as u32;
-            // The width of a range is its weight. The last three arms do their work themselves.
+            // The width of a range is its weight. `None` means that the arm has sent its own requests.
             let action = match self.below(23) {
-                0..7 => Some(Action::Add(number)),
-                7..10 => Some(Action::Put(register, number)),
+                0..7 => Some(Action::Add(operand)),
+                7..10 => Some(Action::Put(register, operand)),
                 10 => Some(Action::Broadcast),
-                11 => Some(Action::Timer(number % 4_000)),
+                11 => Some(Action::Timer(operand % 4_000)),
                 12 => Some(Action::Trap),
                 13 => Some(Action::Fail),
                 14..16 => {
@@ -123,11 +129,9 @@ impl Caller {
         }
     }
 
-    /// Sends a command, usually until its outcome is known. `session` is the header `Quorate-Session`.
-    pub(super) async fn command(&mut self, action: Action, session: Option<String>) -> Outcome {
-        let number = self.context.history.invoke(action);
-
-        // The idempotency key is absent, looks like one that a node makes, or is chosen by the client.
+    /// Returns the request for the command with this number, with a random kind of idempotency key and a random user.
+    fn draw_request(&mut self, action: Action, number: u64, session: Option<String>) -> Request {
+        // The idempotency key is absent, looks like one that a node generates, or is chosen by the client.
         let key = match self.below(3) {
             0 if session.is_none() => None,
             1 => Some(format!("quorate-{number}")),
@@ -136,29 +140,39 @@ impl Caller {
         // Users have no sessions.
         let drawn_user = self.any_user();
         let user = if session.is_none() { drawn_user } else { None };
-        let is_of_user = user.is_some();
         let headers = [(KEY_HEADER, key), ("quorate-session", session), ("authorization", user)];
         let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let body = action.encode(number);
-        let mut request = Request { path: "/v1/call".into(), headers: headers.collect(), body };
+        Request { path: "/v1/call".into(), headers: headers.collect(), body }
+    }
+
+    /// Sends a command, and records its outcome in the history. `session` is the header `Quorate-Session`.
+    ///
+    /// Repeats the command as long as that is safe. After attempts that all had no effect, it sometimes gives up.
+    pub(super) async fn command(&mut self, action: Action, session: Option<String>) -> Outcome {
+        let number = self.context.history.invoke(action);
+        let mut request = self.draw_request(action, number, session);
+        let is_of_user = has_header(&request, "authorization");
 
         let first_sent = Instant::now();
         let mut may_be_applied = false;
         let outcome = loop {
-            let has_key = request.headers.iter().any(|(name, _)| *name == KEY_HEADER);
+            let has_key = has_header(&request, KEY_HEADER);
             match self.attempt(number, &request).await {
                 Attempt::Final(outcome) => break outcome,
                 Attempt::SessionEnded if may_be_applied => break Outcome::Unknown,
                 Attempt::SessionEnded => break Outcome::NotApplied,
-                Attempt::NoEffect if !may_be_applied && self.below(3) == 0 => {
-                    self.context.trace.count("http: given up after attempts without effect");
-                    break Outcome::NotApplied;
+                Attempt::NoEffect => {
+                    let gives_up = !may_be_applied && self.below(3) == 0;
+                    if gives_up {
+                        self.context.trace.count("http: given up after attempts without effect");
+                        break Outcome::NotApplied;
+                    }
                 }
-                Attempt::NoEffect => {}
                 Attempt::Unknown(None) if !has_key => break Outcome::Unknown,
                 Attempt::Unknown(key) => {
                     may_be_applied = true;
-                    // Repeat the command with the idempotency key that the node has made for it.
+                    // Repeat the command with the idempotency key that the node has generated for it.
                     if !has_key && let Some(key) = key {
                         request.headers.push((KEY_HEADER, key));
                     }
@@ -175,9 +189,8 @@ impl Caller {
         if is_of_user && matches!(outcome, Outcome::Applied { .. }) {
             self.context.trace.count("http: command of a user applied");
         }
-        if matches!(outcome, Outcome::Applied { .. } | Outcome::Rejected { .. })
-            && request.headers.iter().any(|(name, _)| *name == KEY_HEADER)
-        {
+        let was_executed = matches!(outcome, Outcome::Applied { .. } | Outcome::Rejected { .. });
+        if was_executed && has_header(&request, KEY_HEADER) {
             self.answered.push(SentCommand { number, request, first_sent, outcome });
         }
         outcome
@@ -216,14 +229,16 @@ impl Caller {
             Ok(Reply { index: Some(index), body: response }) => {
                 Attempt::Final(Outcome::Applied { response: response.as_u64().unwrap(), index })
             }
-            Ok(Reply { index: None, body: problem }) => self.believe(number, &problem),
+            Ok(Reply { index: None, body: problem }) => self.judge_problem(number, &problem),
         };
         self.context.trace.event(self.name, format_args!("command {number}: {attempt:?}"));
         attempt
     }
 
-    /// Takes a problem at its word. A combination that the API does not document is a violation.
-    fn believe(&self, number: u64, problem: &Value) -> Attempt {
+    /// Interprets an error of the API, whose body is `problem`. An undocumented combination of fields is a violation.
+    ///
+    /// The field `applied` is about all requests with this idempotency key, and `attempt` only about this request.
+    fn judge_problem(&self, number: u64, problem: &Value) -> Attempt {
         let text = |field: &str| problem[field].as_str().unwrap_or_default();
         let slug = text("type").trim_start_matches("urn:quorate:");
         let applied = text("applied");
@@ -244,6 +259,7 @@ impl Caller {
                 | "out-of-order",
                 "unknown",
             ) => Attempt::Unknown(problem["key"].as_str().map(str::to_owned)),
+            // The command was applied, but its response is not JSON. The history checks that it took effect.
             ("no-json", "yes") => {
                 self.context.history.said_applied(number);
                 Attempt::Unknown(None)
@@ -269,6 +285,8 @@ impl Caller {
 
     /// Sends a call to a random node. A third of the calls go in a batch.
     async fn exchange(&mut self, request: &Request) -> Result<Reply, Failure> {
+        // One in ten requests is impatient, except those without headers: with no idempotency key, they cannot be
+        // repeated.
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
         let time_max = if is_impatient { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
         let node = self.any_node();
@@ -280,14 +298,15 @@ impl Caller {
         Ok(Reply { index, body: response.json().await? })
     }
 
-    /// Sends a call in a batch with a second command, which gets only this one attempt. Returns the result of the first.
+    /// Sends `request` in a batch with a new addition, and returns the result of `request`. The addition is never
+    /// repeated, and its outcome goes straight into the history.
     async fn exchange_batched(
         &mut self,
         request: &Request,
         node: u64,
         time_max: Duration,
     ) -> Result<Reply, Failure> {
-        let action = Action::Add(self.below(1 << 48));
+        let action = Action::Add(self.below(OPERAND_BOUND));
         let number = self.context.history.invoke(action);
         // In a batch, the idempotency key is a field of the call instead of a header.
         let (keys, headers): (Vec<_>, _) =
@@ -300,9 +319,9 @@ impl Caller {
         let own = call(&request.path, keys.first().map(|(_, key)| key), &request.body);
         let other = call("/v1/call", None, &action.encode(number));
         let body = format!("[{own},{other}]").into();
-        let request = Request { path: "/v1/calls".into(), headers, body };
+        let batch = Request { path: "/v1/calls".into(), headers, body };
 
-        let [own, other] = self.send_batch(&request, 2, node, time_max).await.try_into().unwrap();
+        let [own, other] = self.send_batch(&batch, 2, node, time_max).await.try_into().unwrap();
         let outcome = match other {
             Ok(Reply { index: Some(index), body: response }) => {
                 self.context.trace.count("http: gathered command applied");
@@ -328,7 +347,7 @@ impl Caller {
         request.send(&self.context.network, self.name, node, time_max).await
     }
 
-    /// Returns the token of a user, or in half of the cases none.
+    /// Returns the `Authorization` header of a test user, or in half of the cases none.
     pub(super) fn any_user(&mut self) -> Option<String> {
         let id = match self.below(4) {
             0 => "ann",
@@ -348,7 +367,12 @@ impl Caller {
         tokio::time::sleep(pause).await;
     }
 
+    /// Returns a random number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound
     }
+}
+
+fn has_header(request: &Request, header: &str) -> bool {
+    request.headers.iter().any(|(name, _)| *name == header)
 }

@@ -1,4 +1,5 @@
-//! Sends each HTTP request on a new connection, with HTTP/1.0, whose responses end with the connection.
+//! The HTTP client of the simulation. It sends each request on a new connection over the simulated network, with
+//! HTTP/1.0, whose responses end with the connection.
 
 use std::time::Duration;
 
@@ -25,8 +26,9 @@ pub struct Request {
 /// Reason why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
+    /// No connection was made, so the request had no effect.
     NotSent,
-    /// The connection broke, or the client's time ended.
+    /// The connection broke, or the client timed out. The request may have had an effect.
     Lost,
 }
 
@@ -52,16 +54,25 @@ impl Request {
     ) -> Result<Response, Failure> {
         let reached = timeout(CONNECT_TIME, network.deliver(client, Party::Node(node), 0)).await;
         let target = reached.ok().and_then(|()| network.node(node)).ok_or(Failure::NotSent)?;
-        // A node that waits for its seat has no HTTP API here.
+        // A node that has lost its disk, and waits for a new id, has no HTTP API here.
         let http = target.http.ok_or(Failure::NotSent)?;
+
+        // The node's HTTP server needs a byte stream, but the network carries packets. `copy` converts between them.
         let connection = network.connect(client, Party::Node(node));
         let (socket, served) = tokio::io::duplex(BUFFER_BYTES);
         target.driver.task(http.serve(Box::new(served)));
         target.driver.task(copy(socket, connection.far));
         let (mut to_node, from_node) = connection.near;
         to_node.send(Packet::Frame(self.encode().into()));
-        let (head, unread) = Default::default();
-        let mut response = Response { status: 0, head, unread, from_node, _to_node: to_node };
+
+        // Start with an empty response, and let it read its own head.
+        let mut response = Response {
+            status: 0,
+            head: String::new(),
+            unread: String::new(),
+            from_node,
+            _to_node: to_node,
+        };
         let head = timeout(time_max, response.read_until("\r\n\r\n")).await;
         response.head = head.ok().flatten().ok_or(Failure::Lost)?;
         response.status = response.head.split(' ').nth(1).unwrap().parse().unwrap();

@@ -1,8 +1,8 @@
 //! The part of [`Caller`] that sends numbered commands, as the generated clients do.
 //!
-//! The commands of one sequence have ascending numbers, and each names the one that it must run `after`. The cluster must apply
-//! them in this order. To test that, their requests overtake each other on the way to different nodes, and the client
-//! abandons some commands.
+//! The commands of one sequence have ascending numbers, and each names the one that it must run `after`. The cluster
+//! must apply them in this order. To test that, their requests overtake each other on the way to different nodes, and
+//! the client abandons some commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::simulation::model::Action;
 /// The time limit of the generated clients for numbered commands.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The commands of a caller with one token.
+/// The numbered commands that a caller sends for one user, or for itself.
 #[derive(Default)]
 pub(super) struct Sequence {
     /// The number of the newest command.
@@ -38,9 +38,10 @@ struct Position {
 }
 
 struct NumberedCommand {
-    /// Number in the history.
+    /// Identifies the command in the history, the record of all calls of the run. It is not the number in the sequence.
     id: u64,
     body: String,
+    /// An idempotency key, which some commands have in addition.
     key: Option<String>,
     /// An earlier attempt had an unknown outcome.
     may_be_applied: bool,
@@ -73,10 +74,14 @@ impl Caller {
                 command.may_be_applied |= matches!(attempt, Attempt::Unknown(_));
                 let outcome = match attempt {
                     Attempt::Final(outcome) => outcome,
-                    // Try again, but abandon the command in one of eight cases.
-                    _ if began.elapsed() < TIME_MAX && self.below(8) > 0 => continue,
-                    _ if command.may_be_applied => Outcome::Unknown,
-                    _ => Outcome::NotApplied,
+                    _ => {
+                        // Abandon the command at the time limit, and before that in one of eight cases.
+                        let tries_again = began.elapsed() < TIME_MAX && self.below(8) > 0;
+                        if tries_again {
+                            continue;
+                        }
+                        if command.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied }
+                    }
                 };
                 if let Outcome::Applied { response, index } = outcome {
                     self.context.trace.count("http: numbered command applied");
@@ -88,6 +93,7 @@ impl Caller {
             self.pause().await;
         }
 
+        // In the order of the numbers, the positions must ascend.
         for (number, position) in applied {
             if position <= sequence.last_applied {
                 let violation =
@@ -107,9 +113,11 @@ impl Caller {
         pending: &BTreeMap<u64, NumberedCommand>,
     ) -> Vec<(u64, Attempt)> {
         let numbers: Vec<u64> = pending.keys().copied().collect();
+        // `pending` in the path is the lowest number that still has no outcome.
         let path = format!("/v1/calls?sequence={:032x}&pending={}", self.id, numbers[0]);
         let call = |number: &u64| {
             let NumberedCommand { body, key, .. } = &pending[number];
+            // The pending command before this one, or 0 if there is none.
             let after = pending.range(..number).next_back().map_or(0, |(number, _)| *number);
             let key = Value::from(key.clone());
             format!(
@@ -140,8 +148,8 @@ impl Caller {
         join_all(exchanges).await.into_iter().flatten().collect()
     }
 
-    /// Sends a batch of this many calls to `/v1/calls`, and returns their results in order. The response has a line for each
-    /// call, in any order. A call without a line counts as lost.
+    /// Sends a batch of this many calls to `/v1/calls`, and returns their results in order. The response has a line for
+    /// each call, in any order. A call without a line counts as lost.
     pub(super) async fn send_batch(
         &self,
         request: &Request,

@@ -1,4 +1,7 @@
-//! A client that reads broadcasts from an HTTP stream, and continues the stream at any node.
+//! A simulated client that reads broadcasts from an HTTP stream, and continues the stream at any node.
+//!
+//! The module sends each broadcast to all subscribed sessions. It arrives as a server-sent event, and the client
+//! acknowledges it in a request of its own.
 
 use std::time::Duration;
 
@@ -16,7 +19,7 @@ use crate::simulation::workload::WorkerContext;
 
 const OPEN_TIME: Duration = Duration::from_secs(3);
 const ACKNOWLEDGE_TIME: Duration = Duration::from_secs(1);
-/// A node sends a comment every five seconds.
+/// On an idle stream, a node sends an SSE comment every five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The running client.
@@ -34,9 +37,14 @@ impl Subscriber {
             loop {
                 let received = ReceivedRequests::new(id, &caller.context.trace);
                 sessions.send_replace(received.clone());
-                let (header, last_event) = Default::default();
-                let caller = &mut caller;
-                Session { caller, received, header, is_subscribed: false, last_event }.run().await;
+                let session = Session {
+                    caller: &mut caller,
+                    received,
+                    header: None,
+                    is_subscribed: false,
+                    last_event: None,
+                };
+                session.run().await;
             }
         });
         Self { task, received }
@@ -58,6 +66,7 @@ struct Session<'a> {
     /// Value of `Quorate-Session`, once a stream was open.
     header: Option<String>,
     is_subscribed: bool,
+    /// The id of the last handled event, after which the next stream continues.
     last_event: Option<String>,
 }
 
@@ -86,11 +95,13 @@ impl Session<'_> {
         }
     }
 
-    /// Reads a stream until it ends or seems dead. Sometimes leaves it early.
+    /// Subscribes the session, if it is not subscribed yet. Then reads and acknowledges events until the stream ends or
+    /// seems dead. At one event in 30, it leaves the stream early.
     async fn read(&mut self, node: u64, mut stream: Response) {
         let trace = self.caller.context.trace.clone();
         let header = stream.header("quorate-session").expect("a session").to_owned();
-        if self.header.replace(header).is_some() {
+        let earlier_header = self.header.replace(header);
+        if earlier_header.is_some() {
             trace.count("http: stream continued");
         }
         if !self.is_subscribed {
@@ -106,6 +117,7 @@ impl Session<'_> {
                     // The client has not handled this event, so the next stream must have it.
                     return;
                 }
+                // The id of an event ends with its number in the session.
                 let (_, number) = id.rsplit_once('.').expect("an id");
                 self.received.receive(number.parse().unwrap(), data.as_bytes());
                 self.last_event = Some(id.to_owned());
@@ -114,6 +126,7 @@ impl Session<'_> {
                     continue;
                 }
             }
+            // Acknowledge after a third of the events, and after each comment.
             if let Some(id) = &self.last_event {
                 let body = json!({"id": id}).to_string().into_bytes();
                 let request = Request { path: "/v1/ack".into(), body, ..Request::default() };

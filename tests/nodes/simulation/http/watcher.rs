@@ -1,5 +1,8 @@
-//! A client with live queries of the total and of all registers. The history compares its picture of the data
-//! with the model, after each event and at each index that a comment names.
+//! A simulated client that watches the module's total and its registers, with a live query for each.
+//!
+//! The node sends server-sent events (SSE) with the answers that have changed. While nothing changes, it sends SSE
+//! comments, which name a later log index at which the answers still hold. After each event or comment, the client adds
+//! all its values to the history. At the end of the run, the history is compared with a model of the module.
 
 use std::time::Duration;
 
@@ -30,6 +33,7 @@ impl Watcher {
         let (sender, total) = watch::channel(0);
         let mut reader = Reader { caller: Caller::new(context, id), index: 0, total: sender };
         let task = tokio::spawn(async move {
+            // The body names each query by its position in `queries()`: "0", "1", and so on.
             let json = |query: Query| serde_json::from_slice(&query.encode()).unwrap();
             let named = queries().enumerate().map(|(n, query)| (n.to_string(), json(query)));
             let body = Value::Object(named.collect::<Map<_, _>>()).to_string().into_bytes();
@@ -62,12 +66,13 @@ fn queries() -> impl Iterator<Item = Query> {
 
 struct Reader {
     caller: Caller,
-    /// The newest index of all streams.
+    /// The highest log index that any stream of this client has named.
     index: u64,
     total: watch::Sender<u64>,
 }
 
 impl Reader {
+    /// Opens a stream at a node, and reads it to its end.
     async fn follow(&mut self, request: &Request, node: u64) {
         let trace = self.caller.context.trace.clone();
         let invoked = trace.tick();
@@ -83,9 +88,10 @@ impl Reader {
         }
     }
 
-    /// Reads a stream until it ends or seems dead.
+    /// Reads a stream until it ends or seems dead. `invoked` is the tick at which the client asked for the stream.
     async fn read(&mut self, mut stream: Response, invoked: u64) -> Result<(), String> {
         let WorkerContext { trace, history, .. } = self.caller.context.clone();
+        // The newest answer to each query. The first event must have all of them.
         let mut values: Vec<_> = queries().map(|_| None).collect();
         while let Ok(Some(text)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
             let Event { kind, index, data } = Event::parse(&text).unwrap();
@@ -97,10 +103,12 @@ impl Reader {
                 }
                 "comment" if is_first => continue,
                 "comment" => trace.count("live: index confirmed"),
+                // An event with answers has no kind.
                 "" => trace.count("live: event"),
                 _ => return Err(format!("unexpected event: {text}")),
             }
-            if index < std::mem::replace(&mut self.index, index) {
+            let previous_index = std::mem::replace(&mut self.index, index);
+            if index < previous_index {
                 return Err(format!("the index went back to {index}"));
             }
             for (name, answer) in data.as_object().into_iter().flatten() {
@@ -115,6 +123,7 @@ impl Reader {
                 history.live_answer(query, value, index);
                 if query == Query::Total {
                     self.total.send_replace(value);
+                    // The first answer must also be as current as that of an ordinary query.
                     if is_first {
                         history.read(query, invoked, value, index);
                     }

@@ -1,8 +1,11 @@
-//! Checks which client keys the nodes admit. These come from the file `clients` and from the replicated list of clients.
+//! Checks which client keys the nodes admit. These come from the file `clients` and from the replicated list of
+//! clients.
 //!
 //! - All nodes admit the same keys after the same log entry.
 //! - A node that has confirmed a revocation never admits that key again, even after a restart or a snapshot.
 //! - Once all members have confirmed a revocation, a node that joins later does not admit the key either.
+//!
+//! A node *confirms* a version of the list once it uses it and has flushed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,15 +67,18 @@ impl Access {
         self.confirmed.get(&id).is_some_and(|confirmed| *confirmed >= version)
     }
 
-    /// Checks that the list which a node uses right now has no key whose revocation this node must know.
-    fn observe_followed(&self, id: u64, list: &AccessList) -> CheckResult {
+    /// Checks that the list which a node uses right now admits no revoked key.
+    ///
+    /// A revocation binds a node once that node has confirmed it. Once all members have confirmed it, it also binds the
+    /// nodes that join later.
+    fn observe_list_in_use(&self, id: u64, list: &AccessList) -> CheckResult {
         let keys = admitted(&file(), list);
         for Revocation { key, version, members, former } in &self.revocations {
             let is_confirmed_by_all =
                 members.iter().all(|member| self.has_confirmed(*member, *version));
-            let is_promised =
+            let binds_node =
                 self.has_confirmed(id, *version) || (is_confirmed_by_all && !former.contains(&id));
-            if is_promised && keys.iter().any(|client| client.key == *key) {
+            if binds_node && keys.iter().any(|client| client.key == *key) {
                 return Err(format!(
                     "access: node {id} admits the key that version {version} revoked"
                 ));
@@ -110,12 +116,12 @@ impl Invariants {
         let local_node = group.local_node().clone();
         driver.task(async move {
             loop {
-                // Check the list that the node uses. A wiped node has no data to protect, and admits its file until it
-                // joins under a new id.
-                let followed = access.list.borrow_and_update().clone();
-                let result = match followed {
+                // Check the list that the node uses. A node that has lost its disk has no cluster id (all zeros) and no
+                // data to protect. It admits the keys of its file until it joins under a new id.
+                let list_in_use = access.list.borrow_and_update().clone();
+                let result = match list_in_use {
                     Some(list) if local_node.cluster() != [0; 16] => {
-                        this.seen().access.observe_followed(id, &list)
+                        this.seen().access.observe_list_in_use(id, &list)
                     }
                     _ => Ok(()),
                 };

@@ -21,7 +21,7 @@ impl Committed {
         self.entries.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    /// Returns the committed entries of all terms before `term`.
+    /// Returns the committed entries of all terms before `term`, each as its index, and its term and digest.
     pub fn before_term(&self, term: u64) -> impl Iterator<Item = (u64, (u64, u64))> + '_ {
         let entries = self.entries.iter().map(|(index, entry)| (*index, *entry));
         entries.filter(move |(_, (entry_term, _))| *entry_term < term)

@@ -1,9 +1,10 @@
-//! A term has at most one leader.
+//! Checks an invariant of the simulation: a term has at most one leader.
 
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct ElectionSafety {
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
 }
 
@@ -12,7 +13,7 @@ impl ElectionSafety {
         self.leaders.get(&term).copied()
     }
 
-    /// Adds the leader that node `id` has in `term`. Returns true if the leader is new.
+    /// Records that node `id` knows `leader` as the leader of `term`. Returns true if the leader is new.
     pub fn observe(&mut self, term: u64, leader: u64, id: u64) -> Result<bool, String> {
         match self.leaders.insert(term, leader) {
             None => Ok(true),

@@ -1,4 +1,6 @@
-//! If two logs have an entry with the same index and term, they are equal up to this entry.
+//! Checks Raft's Log Matching: if two logs have an entry with the same index and term, they are equal up to this entry.
+//!
+//! It is enough to compare each entry and the term of the entry before it. The rest follows by induction.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -13,10 +15,19 @@ pub type Log = BTreeMap<u64, (u64, u64)>;
 
 #[derive(Default)]
 pub struct LogMatching {
-    /// Digest of each entry and term of the entry before it, by term and index.
-    entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
+    /// Each entry that any node has had, by term and index.
+    entries: BTreeMap<(u64, u64), KnownEntry>,
+    /// The log of each running node.
     logs: BTreeMap<u64, Log>,
+    /// Stands in for the log of a node that was not checked yet.
     empty: Log,
+}
+
+#[derive(Clone, Copy)]
+struct KnownEntry {
+    digest: u64,
+    /// `None` until the entry was seen in a log that also has the entry before it.
+    previous_term: Option<u64>,
 }
 
 impl LogMatching {
@@ -30,13 +41,15 @@ impl LogMatching {
         self.logs.remove(&id);
     }
 
-    /// Checks the last entries of a log that starts at `first`.
+    /// Checks the last entries of the log of node `id`. `first` is the index at which the whole log starts.
     pub fn observe(&mut self, id: u64, entries: &[LogEntry], first: u64) -> CheckResult {
         let log = self.logs.entry(id).or_default();
+        // Drop the purged entries.
         *log = log.split_off(&first);
         let Some(begin) = entries.first().map(|entry| entry.position.index) else {
             return Ok(());
         };
+        // Drop the entries that are replaced now.
         log.split_off(&begin);
         for entry in entries {
             let LogPosition { term, index } = entry.position;
@@ -44,14 +57,15 @@ impl LogMatching {
             let before = index.checked_sub(1).and_then(|before| log.get(&before));
             let before = before.map(|(term, _)| *term);
             log.insert(index, (term, digest));
-            let known = self.entries.entry((term, index)).or_insert((digest, before));
-            let (known_digest, known_before) = *known;
+            let observed = KnownEntry { digest, previous_term: before };
+            let known = self.entries.entry((term, index)).or_insert(observed);
+            let KnownEntry { digest: known_digest, previous_term: known_before } = *known;
             if known_digest != digest {
                 return Err(format!(
                     "log matching: node {id} has a different entry {index} of term {term}"
                 ));
             }
-            known.1 = known_before.or(before);
+            known.previous_term = known_before.or(before);
             if before.is_some() && known_before.is_some() && before != known_before {
                 return Err(format!(
                     "log matching: the entry before {index} of term {term} has term {before:?} on \

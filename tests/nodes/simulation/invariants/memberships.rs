@@ -21,12 +21,14 @@ pub struct Memberships {
 
 struct AppliedMembership {
     encoded: Vec<u8>,
+    /// The voters are changing, in joint consensus.
     is_joint: bool,
     members: Vec<u64>,
 }
 
 impl Memberships {
-    /// Checks the membership of a node. Returns an event for [`crate::simulation::coverage`].
+    /// Checks the membership that a node has applied. If that membership is new and ends a joint consensus, returns an
+    /// event for [`crate::simulation::coverage`].
     pub fn observe(
         &mut self,
         id: u64,
@@ -66,7 +68,7 @@ impl Memberships {
         Ok(event)
     }
 
-    /// Checks that a node has the same data directory as ever.
+    /// Checks that a node always has the same data directory. The incarnation is the random id of that directory.
     pub fn node_seen(&mut self, id: u64, incarnation: [u8; 16]) -> CheckResult {
         if *self.incarnations.entry(id).or_insert(incarnation) == incarnation {
             return Ok(());
@@ -89,8 +91,10 @@ impl Memberships {
     /// Checks that the leader of a term was not removed in an earlier term.
     pub fn check_leader(&self, id: u64, term: u64) -> CheckResult {
         let is_member = |membership: &AppliedMembership| membership.members.contains(&id);
-        let mut since = self.known.iter().skip_while(|(_, membership)| !is_member(membership));
-        match since.find(|(_, membership)| !is_member(membership)) {
+        let mut since_joining =
+            self.known.iter().skip_while(|(_, membership)| !is_member(membership));
+        let removal = since_joining.find(|(_, membership)| !is_member(membership));
+        match removal {
             Some((removed, _)) if removed.term < term => Err(format!(
                 "membership: node {id} leads in term {term}, but was removed by entry {removed:?}"
             )),

@@ -1,5 +1,7 @@
 //! Equal states have the same replicated time. Replicated time never goes back, and is not ahead of
 //! correct wall clocks.
+//!
+//! Replicated time is the timestamp that the leader gives each log entry, and that the module sees as its clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +31,7 @@ impl ReplicatedTime {
         self.last.remove(&id);
     }
 
+    /// Checks the time in a node's state, whose hash is `hash`.
     pub fn observe(&mut self, id: u64, time_us: u64, hash: [u8; 32]) -> CheckResult {
         let known = *self.times.entry(hash).or_insert(time_us);
         if known != time_us {

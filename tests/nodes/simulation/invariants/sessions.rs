@@ -14,7 +14,7 @@ use crate::simulation::cluster::SESSION_TIMEOUT;
 pub struct Sessions {
     /// Open sessions with their clients.
     open: BTreeMap<SessionId, u64>,
-    /// Nodes with the sessions in their state.
+    /// Each node and session for which the session was seen in the state of the node.
     present: BTreeSet<(u64, SessionId)>,
     /// Node, start and end of each pause.
     pauses: Vec<(u64, Instant, Option<Instant>)>,
@@ -61,21 +61,27 @@ impl Sessions {
         self.node_resumed(id);
     }
 
-    /// Returns true if the session has ended, and this node is the first without it.
+    /// Records whether the state of node `id` has the session. Returns true if the session has ended, and this node is
+    /// the first to show that.
     pub fn observe(&mut self, id: u64, session: SessionId, is_known: bool) -> bool {
         if is_known {
             self.present.insert((id, session));
             return false;
         }
-        // A node that is behind may not have the session yet.
-        self.present.remove(&(id, session)) && self.open.remove(&session).is_some()
+        let had_session = self.present.remove(&(id, session));
+        if !had_session {
+            // The node may be behind, and not have the session yet.
+            return false;
+        }
+        // Only the first node that has lost the session still finds it here.
+        self.open.remove(&session).is_some()
     }
 }
 
 /// Largest error of a leader that measures its own pauses.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
-/// Checks that a session has expired after its timeout only.
+/// Checks that a session has not expired before its timeout. `silence` is `None` if no keep-alive was answered.
 pub fn check_expiry(client: u64, silence: Option<Duration>) -> CheckResult {
     match silence {
         Some(silence) if silence + TOLERANCE < SESSION_TIMEOUT => Err(format!(

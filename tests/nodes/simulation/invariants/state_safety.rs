@@ -1,4 +1,4 @@
-//! All nodes have the same state after a log entry.
+//! Checks an invariant of the simulation: all nodes have the same state after a log entry.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ pub struct StateSafety {
 }
 
 impl StateSafety {
+    /// Compares the state hash of node `id` at `index` with the first one that was seen there.
     pub fn observe(&mut self, id: u64, index: u64, hash: [u8; 32]) -> CheckResult {
         let known = *self.hashes.entry(index).or_insert(hash);
         if known == hash {

@@ -1,8 +1,11 @@
-//! The term of a running node never goes back. Durable and granted votes never go back, also after
-//! a restart. A node grants one vote in a term.
+//! Checks the terms and votes of each node:
 //!
-//! The vote for an elected leader replaces another vote of the same term, because candidates that
-//! lost follow the leader.
+//! - The term of a running node never goes back.
+//! - The vote on its disk never goes back.
+//! - It grants its vote to only one candidate in a term, and still knows that vote after a restart.
+//!
+//! The vote on disk may change within a term in one case. If a node has voted for A, and B wins the election, the node
+//! stores a vote for B that is marked as elected.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,7 @@ pub struct Votes {
     granted: BTreeMap<u64, Ballot>,
 }
 
-/// A vote. Two votes of the same term are compared by their candidates.
+/// A [`Vote`] in a form that can be compared. [`Ballot::may_follow`] has the order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Ballot {
     term: u64,
@@ -44,6 +47,7 @@ impl Ballot {
 }
 
 impl Votes {
+    /// Checks the current term of a running node.
     pub fn term(&mut self, id: u64, term: u64) -> CheckResult {
         let known = self.terms.entry(id).or_insert(term);
         if term < *known {
@@ -53,6 +57,7 @@ impl Votes {
         Ok(())
     }
 
+    /// Checks the vote that is on a node's disk.
     pub fn durable(&mut self, id: u64, vote: &Vote) -> CheckResult {
         let ballot = Ballot::from(vote);
         match self.durable.insert(id, ballot) {
@@ -63,6 +68,7 @@ impl Votes {
         }
     }
 
+    /// Checks a vote that a node has just granted to a candidate.
     pub fn granted(&mut self, id: u64, vote: &Vote) -> CheckResult {
         let ballot = Ballot::from(vote);
         let known = self.granted.entry(id).or_insert(ballot);

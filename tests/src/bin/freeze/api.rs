@@ -1,4 +1,5 @@
-//! Generates `api.rs`, a program that uses each public item of the public crates. The input is rustdoc's JSON output.
+//! Generates the `api.rs` of a frozen release: a program that uses each public item of the public crates. The input is
+//! rustdoc's JSON output.
 //!
 //! The program calls each function with its declared types and bounds, matches each enum, and both
 //! uses and implements each trait. So it stops compiling if a later release breaks any program that

@@ -1,6 +1,8 @@
-//! Freezes the command line of a release, by parsing the `--help` of each command. It writes three files:
+//! Records the command line of a release for `cargo xtask freeze`, by parsing the `--help` of each command. It writes
+//! three files:
 //!
-//! - `command-line.txt` has one fact on each line, such as `quorate --output short -o`. Later releases must keep each fact.
+//! - `command-line.txt` has one fact on each line, which later releases must keep. For example, the line
+//!   `quorate --output short -o` says that the option `--output` has the short form `-o`.
 //! - `examples.jsonl` has the words of each example in the help. Later releases must still accept them.
 //! - `errors.txt` has the name of each error, with its exit codes.
 
@@ -108,25 +110,25 @@ fn option_facts(path: &str, item: &str, scope: Scope) -> Option<String> {
 /// Describes the value of an option or argument: its environment variable, its default and its possible values.
 fn value_facts(item: &str, takes_value: bool) -> Vec<String> {
     let mut facts = vec![format!("takes {} value", if takes_value { "a" } else { "no" })];
-    if let Some(assignment) = note(item, "env")
+    if let Some(assignment) = bracketed(item, "env")
         && let Some(variable) = assignment.split('=').next()
     {
         facts.push(format!("env {variable}"));
     }
     // A default with spaces is a description, whose words are free to change.
-    if let Some(default) = note(item, "default")
+    if let Some(default) = bracketed(item, "default")
         && !default.contains(' ')
     {
         facts.push(format!("default {default}"));
     }
-    if let Some(values) = note(item, "possible values") {
+    if let Some(values) = bracketed(item, "possible values") {
         facts.extend(values.split(", ").map(|value| format!("value {value}")));
     }
     facts
 }
 
-/// Returns the content of a note such as `[default: text]` in an item of the help.
-fn note<'a>(item: &'a str, name: &str) -> Option<&'a str> {
+/// Returns the value in `[NAME: VALUE]`, such as `text` in `[default: text]`, from an item of the help.
+fn bracketed<'a>(item: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = item.split_once(&format!("[{name}: "))?;
     let (content, _) = rest.split_once(']')?;
     Some(content)
@@ -137,7 +139,8 @@ fn lines(subject: &str, facts: Vec<String>) -> String {
     facts.iter().map(|fact| format!("{subject} {fact}\n")).collect()
 }
 
-/// Splits an example as a shell does, up to a pipe, a redirection or a comment.
+/// Splits an example as a shell does, up to a pipe, a redirection or a comment. Returns `None` if the
+/// line does not start with `quorate`.
 fn shell_words(line: &str) -> Option<Vec<String>> {
     let mut words = vec![String::new()];
     let mut quote = None;

@@ -1,7 +1,7 @@
-//! Freezes what the module libraries of a release store, so that later releases can be compared with it.
+//! Records what the module libraries of a release store, for `cargo xtask freeze`. Later releases are compared with it.
 //!
-//! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in TypeScript.
-//! They are copied into the frozen release, together with their results.
+//! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in
+//! TypeScript. They are copied into the frozen release, together with their results.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     release.write("stored.txt", transcript)
 }
 
-/// Builds `bank.rs` with the CLI and the library of the release, for the recordings.
+/// Builds `bank.rs` with the CLI and the library of the release, for the steps in `tests/freeze/recordings/`.
 pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
     // The project stays, so that another attempt does not compile its dependencies again.
     let project = release.sources.with_extension("bank");

@@ -56,7 +56,7 @@ impl Release {
         eprintln!("writing {archive}");
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0"]);
-        // A node creates these again.
+        // A node creates these again: its reserve of disk space, and its compiled modules.
         tar.args(["--exclude=reserve", "--exclude=code", "--sparse", "-cJf"]);
         tar.arg(self.frozen.join(archive)).args(files).current_dir(directory);
         output(&mut tar).map(drop)
@@ -145,7 +145,7 @@ fn metrics(release: &Release) -> Result<String> {
             // Record the name of the metric family, which lacks the suffix of its samples.
             let suffix = if kind == "info" { "_info" } else { "_total" };
             let name = name.strip_suffix(suffix).unwrap_or(name);
-            // The recordings cover the metrics of the backup process.
+            // The backup process is not a node. `recordings.rs` records its metrics.
             if !name.starts_with("quorate_backup_") {
                 lines += format!("{name} {kind} {}", labels.replace(',', "")).trim_end();
                 lines += "\n";
@@ -156,7 +156,7 @@ fn metrics(release: &Release) -> Result<String> {
     Ok(lines)
 }
 
-/// Copies the prebuilt modules, and the scripts that describe their behaviour.
+/// Copies the prebuilt modules with the scripts that describe their behaviour, and the test module till.
 fn freeze_modules(release: &Release) -> Result<()> {
     fs::create_dir(release.frozen.join("modules"))?;
     let read = |path: String| fs::read(release.sources.join("modules").join(path));
@@ -169,5 +169,6 @@ fn freeze_modules(release: &Release) -> Result<()> {
             release.write(&format!("modules/{name}.jsonl"), script)?;
         }
     }
-    release.write("modules/till.wasm", till(true))
+    let for_users = true;
+    release.write("modules/till.wasm", till(for_users))
 }

@@ -1,12 +1,13 @@
-//! Makes the recordings of a release: runs the steps in `tests/freeze/recordings/`, and stores them with the release's answers.
+//! Makes the *recordings* of a release: steps such as commands and HTTP requests, each with the release's answer. Tests
+//! replay them against later builds. The input is in `tests/freeze/recordings/`.
 //!
 //! [`Replay`] runs the steps, and its file describes their format. In the input, a step has no answer yet, or only
 //! the part that it waits for. Two more fields shorten the recorded answer: `depth` empties what is nested deeper,
 //! and `without` lists the fields that differ between runs.
 //!
-//! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories and these files into an archive. The
-//! recording then has only the later steps, which start from that archive. It also keeps the earlier `write` steps,
-//! because the written files can contain port numbers, which differ in each run.
+//! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories and these files into an archive. A
+//! replay starts from that archive, so the recording drops the steps before this line. Only the steps that `write` a
+//! file stay. Such a file can contain port numbers, so each replay must write it again with its own ports.
 
 use std::fs;
 use std::path::Path;

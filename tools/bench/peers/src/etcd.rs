@@ -1,4 +1,5 @@
-//! Load on etcd, through the crate `etcd-client`. A lease stands in for a session.
+//! The benchmark's client for etcd, through the crate `etcd-client`. It implements [`Caller`] for writes and reads, and
+//! [`Bank`] for transfers between accounts. A lease stands in for a session.
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{

@@ -52,7 +52,8 @@ async fn main() -> Result<()> {
     };
     let loops = start(Job { address, work, in_flight, size });
 
-    // Answer each line of input with the calls since the last one. The loops run on other threads, so this one may block.
+    // Answer each line of input with the calls since the last one. The loops run on other threads, so this one may
+    // block.
     for line in io::stdin().lines() {
         line?;
         if loops.has_ended() {

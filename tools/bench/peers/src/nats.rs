@@ -1,7 +1,7 @@
-//! Load on NATS JetStream, through the crate `async-nats`.
+//! The benchmark's client for NATS JetStream, through the crate `async-nats`.
 //!
-//! A key is a subject of one stream, and its value is the last message of that subject. NATS has no sessions, so creating
-//! one only connects.
+//! A key is a subject of one stream, and its value is the last message of that subject. NATS has no sessions, so
+//! creating one only connects.
 
 use anyhow::Result;
 use async_nats::jetstream::stream::{Config, Stream};

@@ -1,4 +1,5 @@
-//! Load on ZooKeeper, through the crate `zookeeper-client`. Each key and each account is a znode below the root.
+//! The benchmark's client for ZooKeeper, through the crate `zookeeper-client`. It implements [`Caller`] for writes and
+//! reads, and [`Bank`] for transfers between accounts. Each key and each account is a znode below the root.
 
 use std::time::Duration;
 

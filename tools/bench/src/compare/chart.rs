@@ -1,4 +1,5 @@
-//! A bar chart of the main results, as SVG.
+//! Draws the main results of `quorate-bench compare` as an SVG bar chart. Each *panel* shows one result, with a bar for
+//! each system.
 //!
 //! The chart has no background, and its colours have enough contrast to both white and black.
 
@@ -12,7 +13,7 @@ use super::SystemName;
 use super::ratios::{Figure, with_commas};
 use super::results::{Medians, Table};
 
-/// Two panels are in a line.
+/// The result that each panel shows. There are two panels in a row.
 const PANELS: [Figure; 4] = [
     Figure { table: Table::Writes, load: ("in-flight", 256) },
     Figure { table: Table::Reads, load: ("in-flight", 256) },
@@ -21,7 +22,7 @@ const PANELS: [Figure; 4] = [
 ];
 const BLUE: &str = "#2f81f7";
 const GREY: &str = "#737d87";
-/// Name, colour and opacity of each bar.
+/// The system, label, colour and opacity of each bar.
 const BARS: [(SystemName, &str, &str, f64); 8] = [
     (SystemName::Quorate, "Quorate, Rust", BLUE, 1.0),
     (SystemName::TypeScript, "Quorate, TypeScript", BLUE, 1.0),
@@ -54,10 +55,11 @@ pub(crate) fn run(Arguments { json, svg }: &Arguments) -> Result<()> {
 pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
     let mut body = String::new();
     let mut height = 0;
-    for line in PANELS.chunks(2) {
+    for row in PANELS.chunks(2) {
         let top = height;
-        for (column, figure) in line.iter().enumerate() {
-            height = height.max(panel(&mut body, medians, *figure, column * PANEL_WIDTH, top)?);
+        for (column, figure) in row.iter().enumerate() {
+            let bottom = panel(&mut body, medians, *figure, column * PANEL_WIDTH, top)?;
+            height = height.max(bottom);
         }
     }
     ensure!(!body.is_empty(), "the results have nothing that the chart shows");
@@ -71,7 +73,7 @@ pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
     fs::write(file, svg).with_context(|| format!("write {}", file.display()))
 }
 
-/// Draws a figure of all systems that have it. Returns where the panel below begins.
+/// Draws a bar for each system that has this result. Returns the y coordinate at which the next panel can begin.
 fn panel(
     out: &mut String,
     medians: &Medians,
@@ -86,6 +88,7 @@ fn panel(
     };
     let hint = if figure.is_time() { " (less is better)" } else { "" };
     let title = figure.title();
+    // `y` is the baseline of the current line of text. The small numbers below are margins in pixels.
     let mut y = top + 16;
     writeln!(
         out,
@@ -110,7 +113,7 @@ fn panel(
     Ok(y + LINE_HEIGHT)
 }
 
-/// Rounds a rate to three digits.
+/// Rounds a rate to three significant digits: 12345 becomes `12,300`.
 fn rate(value: f64) -> String {
     let step = 10_f64.powf(value.log10().floor() - 2.0).max(1.0);
     with_commas(((value / step).round() * step) as u64)

@@ -1,4 +1,6 @@
-//! A slower network between the servers, and slower syncs.
+//! Slows down the network between the servers and their syncs to disk, for `compare --delayed`.
+//!
+//! A single write then needs at least one round trip and one sync. [`Limit`] measures this lower bound.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -28,8 +30,8 @@ pub(super) fn slow_syncs() -> [String; 8] {
         "-qq",
         "--output=/dev/null",
         "--signal=none",
-        // strace stops a thread at every system call, until it has seen one from this list. So the
-        // list has two more, with which new threads begin.
+        // strace stops a new thread at every system call, which is slow, until the thread makes a call from this list.
+        // Each new thread calls `set_robust_list` or `sigaltstack` at its start, so these two end that phase at once.
         "--trace=fsync,fdatasync,set_robust_list,sigaltstack",
         &format!("--inject=fsync,fdatasync:delay_exit={}", SYNC_DELAY.as_micros()),
     ]
@@ -50,21 +52,25 @@ pub(super) fn relay(target: SocketAddr) -> Result<SocketAddr> {
     Ok(address)
 }
 
+/// Connects to `target`, and forwards the traffic in both directions.
 fn connect(caller: TcpStream, target: SocketAddr) -> Result<()> {
     let server = TcpStream::connect(target)?;
     forward(caller.try_clone()?, server.try_clone()?)?;
     forward(server, caller)
 }
 
-/// Reads and writes on separate threads, so that waiting bytes do not hold up later ones.
+/// Copies bytes in one direction, each after [`NETWORK_DELAY`]. One thread reads and another one writes, so that the
+/// delays of successive packets do not add up.
 fn forward(mut from: TcpStream, mut to: TcpStream) -> Result<()> {
     to.set_nodelay(true)?;
     let (sender, receiver) = mpsc::channel::<(Instant, Vec<u8>)>();
     thread::spawn(move || {
         let mut buffer = vec![0; 1 << 16];
-        while let Ok(length @ 1..) = from.read(&mut buffer)
-            && sender.send((Instant::now() + NETWORK_DELAY, buffer[..length].to_vec())).is_ok()
-        {
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            let due = Instant::now() + NETWORK_DELAY;
+            if sender.send((due, buffer[..length].to_vec())).is_err() {
+                break;
+            }
         }
     });
     thread::spawn(move || {
@@ -80,7 +86,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream) -> Result<()> {
     Ok(())
 }
 
-/// Measured medians of a round trip between servers and of a sync. A replicated write needs both.
+/// The lower bound for a replicated write: the medians of a round trip between servers and of a sync.
 pub(super) struct Limit {
     round_trip_ms: f64,
     sync_ms: f64,
@@ -105,7 +111,7 @@ impl Limit {
         Ok(Self { round_trip_ms: median_ms(&round_trips), sync_ms: median_ms(&syncs) })
     }
 
-    /// Returns a row with the time of a write beside the limit, if `row` is about writes.
+    /// Returns a row that compares the time of a write with the lower bound, if `row` is about writes.
     pub(super) fn beside(&self, row: &Row) -> Option<Row> {
         let (_, write) = *row.values.iter().find(|(name, _)| *name == "p50-ms")?;
         let limit = self.round_trip_ms + self.sync_ms;

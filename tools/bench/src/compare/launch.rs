@@ -1,4 +1,4 @@
-//! Prepares a comparison, and then replaces this process with itself in the environment that the comparison needs.
+//! Prepares a comparison, and then runs this program again (`exec`) in the environment that the comparison needs.
 //!
 //! Restate must run in a network namespace without the internet, and `--delayed` runs everything under strace.
 //! Builds cannot run there. So they happen first, and the new process gets their files as arguments, with `--launched`.

@@ -1,4 +1,4 @@
-//! Accounts in Quorate, with the module of the template `ledger`.
+//! Quorate's side of the benchmark `transfers`: builds the module of the template `ledger`, and calls it as a [`Bank`].
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

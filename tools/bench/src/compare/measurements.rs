@@ -1,4 +1,9 @@
 //! Runs the parts of a comparison against one running system, and collects a row of results for each load.
+//!
+//! The *parts* are writes, reads, transfers, sessions and failover. A *load* is a number of calls in flight.
+//!
+//! A system with a just-in-time compiler is slow at first. So it gets uncounted load before a measurement, for up to
+//! `JIT_TIME`. For the other systems, that time is zero.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +24,7 @@ const SETUP_IN_FLIGHT: usize = 64;
 /// A system under test. The method for a part measures nothing unless `--parts` asks for it.
 pub(super) struct Measurements<'a, G> {
     pub(super) servers: G,
+    /// Runs the clients that make the load.
     driver: Driver,
     /// The address that gets the load.
     address: String,
@@ -92,8 +98,8 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         }
         let Arguments { accounts, transfers, seconds, .. } = self.arguments;
         for &accounts in accounts {
-            // With more transfers in flight than pairs of accounts, some must collide. A system that retries
-            // them may be faster with fewer, so measure that too.
+            // Ten accounts allow only five transfers that share no account. With more in flight, some must collide. A
+            // system that retries after a collision may be faster with only five in flight, so measure that too.
             let pairs = accounts / 2;
             let loads = if pairs < *transfers { vec![pairs, *transfers] } else { vec![*transfers] };
             for in_flight in loads {
@@ -110,6 +116,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
     pub(super) async fn sessions(&mut self) -> Result<()> {
         if self.wants(Part::Sessions) {
             let address = self.servers.leader_address().await?;
+            // `CREATORS` clients create sessions at the same time.
             let job = Job { address, ..self.job(Work::Sessions, CREATORS) };
             // Each closed connection keeps a local port for a minute, so this measurement is short.
             let values = self.measure(job, self.arguments.seconds / 2).await?;

@@ -1,6 +1,7 @@
 //! Prints the summary of a comparison: ratios between the systems.
 //!
-//! Ratios carry over to other machines better than absolute values do.
+//! Ratios carry over to other machines better than absolute values do. The *baseline* is a second build of Quorate,
+//! from `--baseline`.
 
 use super::SystemName::{
     self, Etcd, EtcdNode, EtcdPython, Http, Nats, Python, Quorate, Restate, TypeScript, ZooKeeper,
@@ -8,7 +9,9 @@ use super::SystemName::{
 use super::results::{Filter, Medians, Table, round};
 use crate::machine::name;
 
+/// The other systems, each through its client in Rust.
 const PEERS: [SystemName; 4] = [Etcd, ZooKeeper, Nats, Restate];
+/// The clients of Quorate besides the one in Rust.
 const OTHER_CLIENTS: [SystemName; 3] = [TypeScript, Python, Http];
 /// The load at which the costs are shown.
 const BUSY: Filter = ("in-flight", 256);
@@ -59,9 +62,10 @@ impl Figure {
         }
     }
 
-    /// Compares a system with the best of `others`, which the line names.
+    /// Divides the value of `system` by the best value of `others`. The label of the line names that best system.
     fn against(self, medians: &Medians, system: SystemName, others: &[SystemName]) -> Option<Line> {
         let values = others.iter().filter_map(|other| Some((*other, self.of(medians, *other)?)));
+        // The best value is the shortest time, or the highest rate.
         let merit = |value: f64| if self.is_time() { -value } else { value };
         let (best, best_value) = values.max_by(|(_, a), (_, b)| merit(*a).total_cmp(&merit(*b)))?;
         let text = format!("{}: {} / {}", self.title(), name(system), name(best));

@@ -1,4 +1,5 @@
-//! Restate, with the service in `restate/service.js`.
+//! Configures and starts the three Restate servers of a comparison. They call the key-value service in
+//! `restate/service.js`.
 
 use std::env::consts::ARCH;
 use std::fs;
@@ -15,12 +16,13 @@ use crate::loops::{Caller as _, Job, Work};
 use crate::requests::{Request, VALUE};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/restate");
-/// This many keys are enough to reach every partition.
+/// Number of keys that [`Restate::prepare`] writes, enough to reach each of Restate's partitions.
 const PROBE_KEYS: usize = 32;
 
 pub(super) struct Restate;
 
-/// Returns the server itself. The package's own command is a script, whose child would outlive it.
+/// Returns the path of the server's binary. The npm package's command is a script, and killing it would leave the
+/// server running.
 pub(super) fn server() -> Result<PathBuf> {
     let arch = if ARCH == "aarch64" { "arm64" } else { "x64" };
     let file = format!("node_modules/@restatedev/restate-server-linux-{arch}/bin/restate-server");
@@ -82,11 +84,12 @@ log-server.rocksdb-disable-wal-fsync = false
         Some(command)
     }
 
-    /// Each partition has a leader of its own, and every server passes requests on to it.
+    /// Always names server 0. Each partition has a leader of its own, and every server passes requests on to it.
     async fn is_leader(n: usize, _server: &Addresses) -> Result<bool> {
         Ok(n == 0)
     }
 
+    /// Registers the service, and checks that each server accepts writes.
     async fn prepare(servers: &[Addresses], service: &str, driver: &Driver, _: u64) -> Result<()> {
         let mut admin = HttpConnection::<Self>::connect(&servers[0].other).await?;
         admin

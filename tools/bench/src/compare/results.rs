@@ -1,4 +1,4 @@
-//! The values of all rounds, and their medians as tables and as JSON.
+//! Collects the results of all rounds of `quorate-bench compare`, and prints their medians as tables and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::SystemName;
 use crate::machine::name;
 
+// A table of the results. `Idle` has the memory without load, and `Delayed` the writes of `--delayed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Table {
     Writes,
@@ -25,6 +26,7 @@ pub(super) type Values = Vec<(&'static str, f64)>;
 /// Names and values of the columns that describe the load, such as the requests in flight.
 type LoadColumns = Vec<(&'static str, usize)>;
 
+/// The result of one system under one load, in one round.
 pub(super) struct Row {
     pub(super) table: Table,
     pub(super) load: LoadColumns,
@@ -48,6 +50,7 @@ impl Row {
     }
 }
 
+/// The values of each round, by table, load and system.
 #[derive(Default)]
 pub(super) struct Results(BTreeMap<(Table, LoadColumns, SystemName), Vec<Values>>);
 
@@ -56,9 +59,11 @@ impl Results {
         self.0.entry((row.table, row.load, system)).or_default().push(row.values);
     }
 
-    /// Returns the load, the median of each value, and how far the rounds are apart in the main value.
+    /// Merges the rounds into one row for each table, load and system. Its columns are the load, the median of each
+    /// value, and the spread: the range of the main value over all rounds, in percent of its median.
     fn rows(&self) -> impl Iterator<Item = (Table, SystemName, Values)> {
         self.0.iter().map(|((table, load, system), rounds)| {
+            // The values of one column in all rounds, in ascending order.
             let sorted = |column: usize| {
                 let mut values: Vec<f64> = rounds.iter().map(|values| values[column].1).collect();
                 values.sort_unstable_by(f64::total_cmp);
@@ -77,12 +82,14 @@ impl Results {
     pub(super) fn print(&self) {
         let mut last_table = None;
         for (table, system, columns) in self.rows() {
-            if last_table.replace(table) != Some(table) {
+            let previous_table = last_table.replace(table);
+            if previous_table != Some(table) {
                 print!("\n{:<19}", name(table));
                 columns.iter().for_each(|(name, _)| print!("  {name:>7}"));
                 println!();
             }
             print!("{:<19}", name(system));
+            // Each value is as wide as the heading of its column.
             columns.iter().for_each(|(name, value)| print!("  {value:>0$}", name.len().max(7)));
             println!();
         }
@@ -145,7 +152,7 @@ fn median(sorted: &[f64]) -> f64 {
     f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2])
 }
 
-/// Keeps three digits, or all before the decimal point.
+/// Rounds to about three digits, but never before the decimal point: 0.123, 1.23, 12.3, 123 and 1234.
 pub(super) fn round(value: f64) -> f64 {
     let scale = match value {
         ..1.0 => 1000.0,

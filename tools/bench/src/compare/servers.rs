@@ -1,4 +1,7 @@
-//! Three servers of another system, on this machine.
+//! Runs three servers of a system that is compared with Quorate, such as etcd, on this machine.
+//!
+//! Each such system implements [`System`]. [`ServerGroup`] lets the measurements treat its servers and a Quorate
+//! cluster alike.
 
 use std::fs::File;
 use std::io;
@@ -27,10 +30,11 @@ const PREPARE_TIME: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Addresses {
     pub(crate) client: String,
+    /// The server listens here for the other servers.
     pub(crate) peer: String,
-    /// The other servers call this address. It is `peer`, or a relay to it.
+    /// The other servers call this address. It is `peer`, or a proxy that delays the traffic to it.
     pub(crate) advertised: String,
-    /// ZooKeeper elects a leader here, NATS serves its status, and Restate its admin API.
+    /// A third port. ZooKeeper uses it for elections, NATS for its status, and Restate for its admin API.
     pub(crate) other: String,
 }
 
@@ -45,7 +49,8 @@ pub(crate) trait System {
     /// are called `server-0`, `server-1`, ...
     fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command>;
 
-    /// Returns the command of a process that the servers call at `address`, if they need one.
+    /// Returns the command that starts the *service*, if the system needs one: a further process with the application's
+    /// handlers, which the servers call at `address`.
     fn service(_address: &str) -> Option<Command> {
         None
     }
@@ -53,8 +58,8 @@ pub(crate) trait System {
     /// Returns true if requests should go to server `n`.
     async fn is_leader(n: usize, server: &Addresses) -> Result<bool>;
 
-    /// Creates everything that must exist before the first request. Fails while the servers are not
-    /// ready.
+    /// Creates everything that must exist before the first request, for a load on this many `keys`. Fails while the
+    /// servers are not ready. `_service` is the address of [`Self::service`].
     async fn prepare(
         servers: &[Addresses],
         _service: &str,
@@ -71,6 +76,7 @@ pub(crate) trait ServerGroup {
     /// See [`System::JIT_TIME`].
     const JIT_TIME: Duration = Duration::ZERO;
 
+    /// Waits for a leader, and returns its position in [`Self::client_addresses`].
     async fn leader(&mut self) -> Result<usize>;
 
     fn client_addresses(&self) -> Vec<String>;
@@ -80,6 +86,7 @@ pub(crate) trait ServerGroup {
         Ok(self.client_addresses().swap_remove(leader))
     }
 
+    /// Returns the CPU time and memory of each process.
     fn usages(&self) -> Result<Vec<Usage>>;
 
     /// Kills a server with SIGKILL.
@@ -107,7 +114,7 @@ impl ServerGroup for Cluster {
 
 /// Servers of another system. Dropping them kills them, and deletes their data.
 pub(crate) struct Servers<S> {
-    /// The servers, and then the service.
+    /// The servers, and then the process of [`System::service`], if there is one.
     processes: Vec<Child>,
     addresses: Vec<Addresses>,
     directory: TempDir,
@@ -115,7 +122,7 @@ pub(crate) struct Servers<S> {
 }
 
 impl<S: System> Servers<S> {
-    /// Starts three servers, and waits until they are ready.
+    /// Starts three servers, and waits until they are ready. With `is_delayed`, proxies delay the traffic between them.
     pub(crate) async fn start(driver: &Driver, keys: u64, is_delayed: bool) -> Result<Self> {
         let directory = disk::temporary_folder()?;
         let (addresses, service) = free_addresses(is_delayed)?;
@@ -128,21 +135,39 @@ impl<S: System> Servers<S> {
         if let Some(command) = S::service(&service) {
             servers.spawn(command)?;
         }
-        let mut last_error = anyhow!("no response");
-        let ready = wait_for("the servers are ready", async || {
-            if let Some(n) = servers.ended() {
-                let log = std::fs::read_to_string(servers.log(n)).unwrap_or_default();
-                return Some(Err(anyhow!("a process has ended ({}):\n{log}", S::INSTALL)));
-            }
-            // Servers that are starting may not answer at all.
-            let prepare = S::prepare(&servers.addresses, &service, driver, keys);
-            let prepared = timeout(PREPARE_TIME, prepare).await.ok()?;
-            prepared.map_err(|error| last_error = error).ok().map(Ok)
-        });
-        ready.await.map_err(|error| last_error.context(error))??;
+        servers.wait_until_prepared(&service, driver, keys).await?;
         Ok(servers)
     }
 
+    /// Repeats [`System::prepare`] until it succeeds. Fails at once if a process has ended, and after the deadline with
+    /// the error of the last attempt.
+    async fn wait_until_prepared(
+        &mut self,
+        service: &str,
+        driver: &Driver,
+        keys: u64,
+    ) -> Result<()> {
+        let mut last_error = anyhow!("no response");
+        let ready = wait_for("the servers are ready", async || {
+            if let Some(n) = self.ended() {
+                let log = std::fs::read_to_string(self.log(n)).unwrap_or_default();
+                return Some(Err(anyhow!("a process has ended ({}):\n{log}", S::INSTALL)));
+            }
+            let prepare = S::prepare(&self.addresses, service, driver, keys);
+            match timeout(PREPARE_TIME, prepare).await {
+                Ok(Ok(())) => Some(Ok(())),
+                Ok(Err(error)) => {
+                    last_error = error;
+                    None
+                }
+                // Servers that are starting may not answer at all.
+                Err(_) => None,
+            }
+        });
+        ready.await.map_err(|error| last_error.context(error))?
+    }
+
+    /// Starts a process, whose output goes to a log file.
     fn spawn(&mut self, mut command: Command) -> Result<()> {
         let log = File::create(self.log(self.processes.len()))?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -160,7 +185,7 @@ impl<S: System> Servers<S> {
         self.directory.path().join(format!("{process}.log"))
     }
 
-    /// Returns a process that has ended.
+    /// Returns the position of a process that has ended.
     fn ended(&mut self) -> Option<usize> {
         self.processes.iter_mut().position(|process| !matches!(process.try_wait(), Ok(None)))
     }
@@ -208,7 +233,7 @@ impl<S> Drop for Servers<S> {
 
 /// Returns addresses for three servers, and for the service.
 fn free_addresses(is_delayed: bool) -> Result<(Vec<Addresses>, String)> {
-    // Keep all ports until the last one is found, so that they differ.
+    // Three ports for each server, and one for the service. Keep all until the last one is found, so that they differ.
     let listeners = (0..10).map(|_| TcpListener::bind("127.0.0.1:0"));
     let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
     let address = |n: usize| listeners[n].local_addr();

@@ -26,7 +26,7 @@ impl System for ZooKeeper {
             port(&servers[n].client),
         );
         for (id, server) in servers.iter().enumerate() {
-            // A server listens on the address in its own line, so that one must not be a relay's.
+            // A server listens on the address in its own line, so that must not be the proxy of `--delayed`.
             let address = if id == n { &server.peer } else { &server.advertised };
             writeln!(config, "server.{id}={address}:{}", port(&server.other))?;
         }

@@ -1,8 +1,10 @@
-//! `live --visitors`: measures how fast a change reaches many visitors who all watch the same live query.
+//! `live --visitors`: measures how fast a change reaches many visitors, who have not signed in, and who all watch the
+//! same live query.
 //!
-//! The visitors are connected to one follower of a secure cluster with the module till. A client increments a counter
-//! at the leader, at a fixed rate. The answer to the query is that counter, padded to the size of a seat map.
-//! A delay is the time from the response to a write until a visitor has an answer that includes this write.
+//! The visitors are connected to one follower of a secure cluster with the test module till. A client increments a
+//! counter at the leader, at a fixed rate, with the command `c`. The query `l` returns that counter, padded to a
+//! realistic size. A delay is the time from the response to a write until a visitor has an answer that includes this
+//! write.
 
 use std::fs;
 use std::path::Path;
@@ -43,7 +45,7 @@ pub(super) async fn run(
         module: module.display().to_string(),
         secure: true,
         http: true,
-        // Other streams would take a share of the file descriptors.
+        // `streams-max` is low, so that streams of other clients do not take a share of the file descriptors.
         tables: format!(
             "[http]\nvisitors = true\nvisitor-streams-max = {visitors}\nstreams-max = 16"
         ),
@@ -52,6 +54,7 @@ pub(super) async fn run(
     .await?;
     let leader = cluster.wait_for_leader().await?;
     let follower = cluster.follower().await?;
+    // `billing` is the client for which a secure test cluster has a token.
     let token = fs::read_to_string(cluster.keys().join("billing/token"))?;
     let authorization = format!("Authorization: Bearer {}\r\n", token.trim());
     let address = cluster.http_address(follower);
@@ -83,8 +86,9 @@ pub(super) async fn run(
     // Sorted, `responses[n]` belongs to the write that has set the counter to n + 1.
     responses.sort_unstable();
     let seconds = began.elapsed().as_secs_f64();
-    let busy = (cluster.usage(follower)?.cpu - before.cpu).as_secs_f64();
+    let cpu_seconds = (cluster.usage(follower)?.cpu - before.cpu).as_secs_f64();
 
+    // Compute a delay for each visitor and each write.
     let mut delays_us = Vec::with_capacity(visitors * total);
     let mut events = 0;
     for answers in try_join_all(readers).await? {
@@ -108,7 +112,7 @@ pub(super) async fn run(
         "{visitors:8}  {:8.0}  {:8.0}  {p50:6.1}  {p99:6.1}  {max:6.1}  {:13.0} %",
         total as f64 / seconds,
         f64::from(events) / seconds,
-        busy / seconds * 100.0,
+        cpu_seconds / seconds * 100.0,
     );
     Ok(())
 }

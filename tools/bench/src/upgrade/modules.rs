@@ -1,7 +1,7 @@
 //! Builds the versions of the module that `upgrade` deploys, in Rust and in TypeScript.
 //!
-//! The module has one table of people, with an index by name. Each language has one source with placeholders in capitals,
-//! such as `ROOM_FIELD`. [`Dialect::source`] fills them for each [`Version`].
+//! The module has one table of people, with an index by name. Each language has one source with placeholders in
+//! capitals, such as `ROOM_FIELD`. [`Dialect::source`] fills them for each [`Version`].
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(super) enum Version {
     StagedIndex,
     /// The index is complete, and queries may use it.
     ReadableIndex,
-    /// A migration rewrites each row of the table, which has only its first index again.
+    /// A migration rewrites each row. The index by phone number is dropped.
     Migration,
 }
 
@@ -88,12 +88,16 @@ impl Rows {
 
 /// The source in one language, and the snippets that replace its placeholders.
 struct Dialect {
+    /// The path of the source in its project.
     file: &'static str,
     source: &'static str,
     room_field: &'static str,
     room_value: &'static str,
+    /// Declares version 2 of the rows, with the function that adds `room` to an old row.
     upgrade: &'static str,
+    /// The index by phone number while it is filled.
     staged_index: &'static str,
+    /// The same index once it is complete.
     readable_index: &'static str,
     migration: &'static str,
 }

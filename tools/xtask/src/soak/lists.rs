@@ -34,7 +34,7 @@ pub(super) const CI: &[&str] = &[
     "transfers::tests::",
 ];
 
-/// This test keeps all cores busy, and has virtual time. So it runs at the lowest priority.
+/// The simulation keeps all cores busy, and cannot time out because its time is virtual. So it has the lowest priority.
 pub(super) const SIMULATION: &str = "simulation::many_seeds";
 
 /// These tests start first, in this order, because they take minutes.

@@ -17,11 +17,11 @@ pub struct PublicKey([u8; KEY_BYTES]);
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey(crypto_box::SecretKey);
 
-/// Error for a text that is not a CURVE key. It does not contain the text, which may be secret.
+/// Error for a string that is not a CURVE key. The error does not contain the string, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The text has another length.
+    /// The text has the wrong length.
     #[error("a CURVE key has 40 characters, but this text has {bytes} bytes")]
     Length {
         /// Length of the text.
@@ -120,7 +120,7 @@ impl FromStr for SecretKey {
     }
 }
 
-/// Writes each four bytes as a number of five digits to the base of 85.
+/// Writes each four bytes as five digits in base 85.
 fn encode(key: &[u8; KEY_BYTES]) -> String {
     let mut text = String::with_capacity(TEXT_BYTES);
     for bytes in key.as_chunks::<4>().0 {
@@ -179,7 +179,7 @@ mod tests {
             ("", KeyError::Length { bytes: 0 }),
             (&PUBLIC[..39], KeyError::Length { bytes: 39 }),
             (&"\"".repeat(40), KeyError::NotZ85),
-            // Five of the last digit make a number above 2^32.
+            // `#` is the highest digit, and five of them exceed 2^32.
             (&"#".repeat(40), KeyError::NotZ85),
             (&"0".repeat(40), KeyError::Zero),
         ] {

@@ -39,14 +39,16 @@ impl RestoredAccessArgs {
     }
 }
 
-/// Returns true if the node does not have the key of the cluster to which the list belongs.
+/// Returns true if the new cluster is a copy, and not a replacement of the old one.
+///
+/// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key.
 fn is_copy(list: &AccessList, config: &Config) -> bool {
     let Some(identity) = config.security.identity.as_deref() else { return true };
     match read_curve(identity) {
         Ok(own) => {
-            own.cluster_keys.iter().all(|key| *key.public_key().as_bytes() != list.cluster_key)
+            !own.cluster_keys.iter().any(|key| *key.public_key().as_bytes() == list.cluster_key)
         }
-        // The files of the identity may come later, and revocations must not get lost by accident.
+        // The files of the identity may be copied here later. Keep the list, so that no revocation is lost by accident.
         Err(_) => false,
     }
 }
@@ -54,6 +56,7 @@ fn is_copy(list: &AccessList, config: &Config) -> bool {
 /// The list of clients in the snapshot.
 #[derive(Debug, Serialize)]
 pub(super) struct RestoredAccess {
+    /// True if the restored cluster uses this list.
     kept: bool,
     keys: Vec<KeyInfo>,
     /// The names that have a revoked key.
@@ -64,6 +67,7 @@ impl RestoredAccess {
     /// Returns `None` if the old cluster never had a list of clients.
     pub(super) fn of(restored: &RestoredSnapshot) -> Option<Self> {
         let list = &restored.access;
+        // Version 0 is a list that was never changed.
         if list.version == 0 {
             return None;
         }

@@ -47,6 +47,7 @@ fn is_wrapped_secret(text: &str) -> bool {
     let has_wrapped_length = WRAPPED_LINE_LENGTHS.contains(&encoded.len());
     // Padding or a space shows that a secret ends within the line.
     let has_end_of_secret = first_line.contains(['=', ' ']);
+    // A later line without the prefix may be the rest of the first secret.
     let has_continuation = lines.any(|line| !line.trim().starts_with(SECRET_PREFIX));
     has_wrapped_length && !has_end_of_secret && has_continuation
 }

@@ -17,7 +17,8 @@ use crate::store::http::Connector;
 /// Default timeout for a request together with its response. The largest object then needs 1.1 Mbit/s.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The variables that are not empty. Compose files and CI systems set unknown values to the empty string.
+/// The environment variables that are not empty. Docker Compose files and CI systems set unknown values to the empty
+/// string.
 pub(super) struct Variables(BTreeMap<String, String>);
 
 struct Variable<'a> {
@@ -47,10 +48,12 @@ impl Variables {
         }
         self.check_credentials(&builder)?;
         if builder.get_config_value(&Key::ContainerAuthorizationTokenFile).is_none() {
-            // Without a file, object_store would ignore the URL of a container's credentials.
+            // object_store uses the URL of a container's credentials only if a token file is set too. So name an empty
+            // file.
             builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         }
-        // The connector always allows HTTP. It uses this option to recognise the client for local credentials.
+        // `allow_http` forbids nothing here, because our connector always allows HTTP. The option is only a marker: it
+        // lets the connector tell the client for S3 from the client that fetches local credentials.
         Ok(builder.with_allow_http(false).with_http_connector(self.connector()?))
     }
 

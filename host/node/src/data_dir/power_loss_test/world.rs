@@ -1,4 +1,7 @@
-//! The entries of the test, and the leader's snapshots.
+//! The entries of the power-loss test, and the snapshots that its leader sends.
+//!
+//! An entry's content and writes are computed from its term and index, so the test knows what any state must contain.
+//! The factors in these formulas are arbitrary. They only spread the sizes and the keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +38,7 @@ fn effect(entry: LogPosition) -> BTreeMap<Vec<u8>, Option<Arc<[u8]>>> {
     writes
 }
 
+/// Every tenth entry changes the membership. The store does not look into its bytes.
 fn membership(at: LogPosition) -> Option<Membership> {
     let encoded = Arc::from(at.index.to_be_bytes());
     at.index.is_multiple_of(10).then_some(Membership { position: at, encoded })
@@ -46,14 +50,15 @@ pub(super) fn replayed(entries: &[LogPosition]) -> Data {
     for entry in entries {
         for (key, write) in effect(*entry) {
             match write {
-                Some(value) => drop(data.insert(key, value.to_vec())),
-                None => drop(data.remove(&key)),
-            }
+                Some(value) => data.insert(key, value.to_vec()),
+                None => data.remove(&key),
+            };
         }
     }
     data
 }
 
+/// Returns all keys and values of `view`.
 pub(super) fn shown(view: &dyn StateView) -> Data {
     let mut data = Data::new();
     view.scan(b"", None, Order::Ascending, &mut |key, value| {
@@ -64,18 +69,19 @@ pub(super) fn shown(view: &dyn StateView) -> Data {
     data
 }
 
+/// Applies the entry at `position` to `state`.
 pub(super) fn commit(state: &StateStore, position: LogPosition) {
     state.commit(position, effect(position), membership(position));
 }
 
-/// Returns the chunks of a snapshot after these entries.
+/// Returns the chunks of a snapshot after these entries. A second node in the cluster of `log` builds it.
 pub(super) async fn snapshot(log: &LogStore, entries: &[LogPosition]) -> Vec<Bytes> {
     let identity = Identity { cluster: log.identity().cluster, node: 2, incarnation: [2; 16] };
     let (disk, driver) = (Arc::new(MemoryDisk::new()), Driver::simulation(2, 0));
     let options = Options::default();
     let peer = StateStore::open(disk, driver, Arc::new(NoLog), identity, options).unwrap();
-    for id in entries {
-        commit(&peer, *id);
+    for position in entries {
+        commit(&peer, *position);
     }
     let snapshot = peer.build_snapshot().await.unwrap().unwrap();
     let reader = snapshot.open().await.unwrap();

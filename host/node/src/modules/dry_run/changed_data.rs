@@ -1,4 +1,4 @@
-//! Tracks the keys of the module that commands change while a check of the data runs.
+//! Tracks the module's keys that commands change while the data is checked for a new module (`full_check`).
 //!
 //! The check reads all data once. After that, it has to read only these keys again.
 
@@ -32,6 +32,7 @@ pub(super) struct ChangedData<'a> {
 /// A state, and the keys in which it differs from an earlier one. A scan shows only these keys, but a lookup finds any.
 #[derive(Debug)]
 pub(super) struct ChangedView {
+    /// The newer state, with all its keys.
     pub(super) whole: Arc<AppliedView>,
     pub(super) keys: BTreeSet<Vec<u8>>,
 }
@@ -49,7 +50,10 @@ impl<'a> ChangedData<'a> {
         view
     }
 
-    /// Moves `view` to the newest state whenever keys are collected. It stops moving once the changes are not known.
+    /// Makes each later [`ChangedData::collect`] move `view` to the newest state.
+    ///
+    /// A view that stays at one state keeps the database from reusing its old pages. Moving it is safe as long as the
+    /// changed keys are known, because the check reads them again. If they are not known, the view stays where it is.
     pub(super) fn keep_moving(&mut self, view: &Arc<MovingView>) {
         self.moving_view = Arc::downgrade(view);
     }

@@ -31,10 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The checks of the data on this node.
 #[derive(Debug, Default)]
 pub(in crate::modules) struct Checks {
-    /// Checks run one at a time.
+    /// The running or most recent check. Checks run one at a time.
     newest: Option<Arc<CheckTask>>,
-    /// A CLI of release 0.1.2 says only in its first request that it skips the check of the data. The node remembers
-    /// that for the activation.
+    /// The activations for which the operator has skipped the check of the data. A CLI of release 0.1.2 says so only in
+    /// its request to check, and not again in its request to activate.
     skipped: Vec<SkippedCheck>,
 }
 
@@ -50,7 +50,7 @@ impl SkippedCheck {
     }
 }
 
-/// An admitted module that would replace the active one.
+/// A module that has passed admission (the static checks of its code), and would replace the active one.
 struct Replacement {
     subject: CheckSubject,
     active: ActiveModule,
@@ -62,8 +62,11 @@ struct Replacement {
 }
 
 impl ModuleManager {
-    /// Checks a stored module once the nodes have compiled it, and changes nothing. The report leaves out changes of
-    /// the data at the field paths `accepted`. Cancel-safe: a repeated request joins the check that has begun.
+    /// Checks a stored module once the nodes have compiled it, and changes nothing. Without `checks_data`, it only
+    /// looks for changes that clients would notice.
+    ///
+    /// `accepted` lists the collections and fields that the operator allows to change, and the report leaves them out.
+    /// Cancel-safe: a repeated request joins the check that has begun.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything, [`Error::CheckUnfinished`], and
@@ -76,9 +79,10 @@ impl ModuleManager {
     ) -> Result<CheckReport, Error> {
         let mut report = CheckReport::default();
         if checks_data {
+            // Commands are expected not to wait, unless the check below measures a pause.
             report.pause = Some(ExpectedPause::default());
         }
-        let Some(replacement) = self.replacement(request).await? else { return Ok(report) };
+        let Some(replacement) = self.prepare_replacement(request).await? else { return Ok(report) };
         self.set_skipped(&replacement.subject, !checks_data);
         if checks_data && replacement.keeps_data {
             let task = self.join_or_start_check(&replacement, CheckTask::can_serve_check).await?;
@@ -105,13 +109,14 @@ impl ModuleManager {
         let needs_check = |replacement: &Replacement| {
             replacement.keeps_data && !self.is_skipped(&replacement.subject)
         };
-        let Some(replacement) = self.replacement(request).await?.filter(needs_check) else {
+        let Some(replacement) = self.prepare_replacement(request).await?.filter(needs_check) else {
             return self.activate(request).await;
         };
         let task = self
             .join_or_start_check(&replacement, |task| task.can_serve_activation(accepted))
             .await?;
         let verdict = self.wait_for_verdict(&task, accepted).await?;
+        // The task has collected `accepted` from this request, and from the earlier ones of the deployment.
         verdict.require_pass(&task.accepted())?;
         // The verdict is valid only as long as the same module is active.
         let request =
@@ -133,7 +138,10 @@ impl ModuleManager {
     ///
     /// Returns `None` if there is nothing to check: no module is active, or the requested one is active already, or its
     /// migration has begun.
-    async fn replacement(&self, request: &ActivationRequest) -> Result<Option<Replacement>, Error> {
+    async fn prepare_replacement(
+        &self,
+        request: &ActivationRequest,
+    ) -> Result<Option<Replacement>, Error> {
         let hash = request.hash;
         self.mark_in_use(hash);
         self.confirm_leader().await?;
@@ -176,9 +184,9 @@ impl ModuleManager {
     async fn changes_for_clients(&self, replacement: Replacement) -> Result<Vec<Change>, Error> {
         let Replacement { active, manifest, candidate, .. } = replacement;
         let active_code = self.code(active.hash).await?;
-        let turn = Arc::clone(&self.client_check_turn).lock_owned().await;
+        let guard = Arc::clone(&self.client_check_turn).lock_owned().await;
         let deps = Arc::clone(&self.deps);
-        self.on_own_thread(turn, move |watcher| async move {
+        self.on_own_thread(guard, move |watcher| async move {
             let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
             let old =
                 ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
@@ -189,6 +197,7 @@ impl ModuleManager {
         .await
     }
 
+    /// Records whether the operator skips the check of the data for `subject`. Also drops the expired records.
     fn set_skipped(&self, subject: &CheckSubject, is_skipped: bool) {
         let now = self.deps.driver.now();
         let mut checks = self.checks.lock();
@@ -207,15 +216,15 @@ impl ModuleManager {
             .any(|skipped| skipped.subject == *subject && !skipped.has_expired(now))
     }
 
-    /// Returns the newest check if it is about this replacement, and `is_usable`. Otherwise starts a new one. Waits
-    /// while another client still needs the check of a different module.
+    /// Joins the newest check if it has the same subject, and `can_join` agrees. Otherwise starts a new check. Before
+    /// that, waits while another request still needs the check of a different module.
     async fn join_or_start_check(
         &self,
         replacement: &Replacement,
-        is_usable: impl Fn(&CheckTask) -> bool,
+        can_join: impl Fn(&CheckTask) -> bool,
     ) -> Result<Arc<CheckTask>, Error> {
         loop {
-            if let Some(task) = self.try_join_or_start_check(replacement, &is_usable)? {
+            if let Some(task) = self.try_join_or_start_check(replacement, &can_join)? {
                 return Ok(task);
             }
             self.mark_in_use(replacement.subject.hash);
@@ -228,12 +237,12 @@ impl ModuleManager {
     fn try_join_or_start_check(
         &self,
         replacement: &Replacement,
-        is_usable: impl Fn(&CheckTask) -> bool,
+        can_join: impl Fn(&CheckTask) -> bool,
     ) -> Result<Option<Arc<CheckTask>>, Error> {
         let now = self.deps.driver.now();
         let mut checks = self.checks.lock();
         if let Some(newest) = &checks.newest {
-            if newest.subject == replacement.subject && is_usable(newest) {
+            if newest.subject == replacement.subject && can_join(newest) {
                 return Ok(Some(Arc::clone(newest)));
             }
             if !newest.may_be_replaced_by(&replacement.subject, now) {
@@ -248,6 +257,7 @@ impl ModuleManager {
         Ok(Some(task))
     }
 
+    /// Fails if an activation has happened since `replacement` was prepared.
     fn require_same_active_module(&self, replacement: &Replacement) -> Result<(), Error> {
         match self.active_module()? {
             Some(active) if active.index != replacement.active.index => {
@@ -263,10 +273,10 @@ impl ModuleManager {
         let task_of_thread = Arc::clone(&task);
         let candidate = Arc::clone(&replacement.candidate);
         let deps = Arc::clone(&self.deps);
-        let turn = Arc::clone(&self.data_check_turn);
+        let one_at_a_time = Arc::clone(&self.data_check_turn);
         let run = async move {
-            // The thread of a replaced check needs a moment to notice that it has ended.
-            let _turn = turn.lock().await;
+            // Wait for the thread of the previous check, which needs a moment to notice that it was replaced.
+            let _guard = one_at_a_time.lock().await;
             let clearance = FullCheck::run(&deps, &task_of_thread, &candidate).await;
             task_of_thread.end(clearance);
         };
@@ -276,6 +286,7 @@ impl ModuleManager {
         Ok(task)
     }
 
+    /// Waits for the findings of the check, and adds `accepted` to the changes that the task allows.
     async fn wait_for_verdict(
         &self,
         task: &CheckTask,
@@ -290,7 +301,8 @@ impl ModuleManager {
         }
     }
 
-    /// Waits until the check has also covered the newest writes, so that the activation can be proposed.
+    /// Waits for the *clearance*, the permission to propose the activation. The check gives it once it has also
+    /// covered the writes since its verdict.
     async fn wait_for_clearance(&self, task: &CheckTask) -> Clearance {
         let mut receiver = task.request_clearance();
         loop {

@@ -1,6 +1,7 @@
 //! The state that the thread of a data check (`full_check`) shares with the requests that wait for it (`check`).
 //!
-//! A check can outlast a request, so a repeated request joins it. A check goes through these states:
+//! The check finds out if a new module would lose stored data. It can outlast a request, so a repeated request joins
+//! it. A check goes through these states:
 //!
 //! 1. *Running*: the thread reads the data, and reports its progress.
 //! 2. *Decided*: the thread has published a [`Verdict`], which requests can fetch. It waits for an activation.
@@ -22,10 +23,11 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::modules::{ActivationRequest, Error};
 
-/// A check, or the wish to skip one, expires this long after the last request.
+/// A check, or a request to skip one, expires this long after the last request.
 pub(super) const EXPIRY_TIME: Duration = Duration::from_secs(60);
-/// For this long after the last request, the check of a different module must wait for this one.
-const PROTECTED_TIME: Duration = Duration::from_secs(2);
+/// A check counts as abandoned if no request has asked for it for this long. The check of a different module may then
+/// replace it.
+const ABANDONED_AFTER: Duration = Duration::from_secs(2);
 
 /// Identifies the activation that is checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,11 +52,12 @@ pub(super) struct Verdict {
     /// `None` if the module has no function for the check. Also `None` if its activation fails in the first step: the
     /// real activation then reports the reason.
     pub(super) data: Option<DataCheckReport>,
+    /// How long commands would wait during the activation, and its number of steps.
     pub(super) pause: ExpectedPause,
 }
 
 impl Verdict {
-    /// Removes the changes at the field paths `accepted`.
+    /// Removes the findings that the operator has accepted. `accepted` has their field paths, such as `cards.remark`.
     ///
     /// # Errors
     /// [`Error::CheckUnfinished`] if no finding is left, but the check has not compared all rows.
@@ -68,10 +71,10 @@ impl Verdict {
         Ok(self)
     }
 
-    /// Fails if the verdict refuses the activation, even though the changes at the field paths `accepted` are allowed.
+    /// Fails if a finding is left that the operator has not `accepted`, or if the check was incomplete.
     pub(super) fn require_pass(self, accepted: &[String]) -> Result<(), Error> {
         match self.accepting(accepted)?.data {
-            // Only a value that cannot be decoded comes with a hint.
+            // The hint tells the two errors apart: only a value that cannot be decoded has one.
             Some(DataCheckReport { error: Some(error), hint: Some(hint), .. }) => {
                 Err(Error::DataUnreadable(format!("{error} ({hint})")))
             }
@@ -89,6 +92,7 @@ impl Verdict {
 /// gateway proposes nothing else while that exists.
 pub(super) type Clearance = Result<Option<ProposalHold>, Error>;
 
+/// One check of the data.
 #[derive(Debug)]
 pub(in crate::modules) struct CheckTask {
     pub(super) subject: CheckSubject,
@@ -105,7 +109,7 @@ struct TaskState {
     verdict: Option<Result<Verdict, Error>>,
     /// A request has fetched the verdict.
     is_delivered: bool,
-    /// The field paths whose change these requests have allowed.
+    /// The field paths whose changes the operator has accepted, collected from all requests that fetched the verdict.
     accepted: Vec<String>,
     last_request_at: Instant,
     /// The activation that waits for its clearance.
@@ -137,8 +141,8 @@ impl CheckTask {
         !state.has_ended && !state.is_delivered
     }
 
-    /// Returns true if a request to activate the same subject can join this check. Unlike a request to check, it can
-    /// also use a delivered verdict, if that has passed.
+    /// Returns true if a request to activate the same subject can join this check. It can also do so after the verdict
+    /// was delivered, if the verdict passes. That is the usual case: a deployment first checks, and then activates.
     pub(super) fn can_serve_activation(&self, accepted: &[String]) -> bool {
         let state = self.state.lock();
         let all_accepted = [state.accepted.as_slice(), accepted].concat();
@@ -147,15 +151,20 @@ impl CheckTask {
         !state.has_ended && (!state.is_delivered || has_passed)
     }
 
-    /// Returns true if a new check of `other` may end this one.
+    /// Returns true if a new check of the subject `other` may end this check, because nobody needs it any more.
     pub(super) fn may_be_replaced_by(&self, other: &CheckSubject, now: Instant) -> bool {
         let state = self.state.lock();
         let was_refused = state.is_delivered
             && matches!(&state.verdict, Some(Ok(verdict)) if !verdict.passes(&state.accepted));
-        let is_repeated = self.subject == *other;
+        // The caller could not join this check, and wants a fresh one.
+        let is_same_subject = self.subject == *other;
         let active_module_has_changed = self.subject.active_since != other.active_since;
-        let is_abandoned = now.saturating_duration_since(state.last_request_at) > PROTECTED_TIME;
-        state.has_ended || was_refused || is_repeated || active_module_has_changed || is_abandoned
+        let is_abandoned = now.saturating_duration_since(state.last_request_at) > ABANDONED_AFTER;
+        state.has_ended
+            || was_refused
+            || is_same_subject
+            || active_module_has_changed
+            || is_abandoned
     }
 
     /// Records that a request still waits for this check.
@@ -163,8 +172,8 @@ impl CheckTask {
         self.state.lock().last_request_at = now;
     }
 
-    /// Hands the verdict to a request that allows changes at the field paths `accepted`. Returns `None` while there is
-    /// no verdict yet.
+    /// Hands the verdict to a request, and records the field paths that this request has `accepted`. Returns `None`
+    /// while there is no verdict yet.
     pub(super) fn deliver(&self, accepted: &[String]) -> Option<Result<Verdict, Error>> {
         let mut state = self.state.lock();
         let verdict = match &state.verdict {
@@ -177,7 +186,7 @@ impl CheckTask {
         Some(verdict)
     }
 
-    /// Returns the field paths whose change any request has allowed.
+    /// Returns the field paths whose changes the operator has accepted in any request.
     pub(super) fn accepted(&self) -> Vec<String> {
         self.state.lock().accepted.clone()
     }
@@ -198,7 +207,7 @@ impl CheckTask {
         if state.has_ended { None } else { state.progress.clone() }
     }
 
-    /// Returns the number of steps that the activation of `hash` took on the copy.
+    /// Returns the number of steps that the activation of `hash` took when the check tried it on a copy of the state.
     pub(in crate::modules) fn steps_of(&self, hash: ModuleHash) -> Option<u32> {
         match &self.state.lock().verdict {
             Some(Ok(verdict)) if self.subject.hash == hash => Some(verdict.pause.steps),
@@ -238,7 +247,9 @@ impl CheckTask {
         state.progress = None;
     }
 
-    /// Ends the check, and gives the result to the requests that wait. A request calls this too, to replace the check.
+    /// Ends the check. `result` goes to the waiting activation, and an error also replaces the verdict.
+    ///
+    /// The thread calls this when it is done. A request calls it with an error, before it starts a different check.
     pub(super) fn end(&self, result: Clearance) {
         let mut state = self.state.lock();
         state.has_ended = true;

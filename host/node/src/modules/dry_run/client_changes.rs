@@ -16,7 +16,7 @@ use quorate_schema::{Change, Converter, Interface, Schema};
 use super::DryRun;
 use crate::modules::Error;
 
-/// Fuel for converting one example of a payload.
+/// Fuel (a budget of WebAssembly instructions) for converting one example of a payload.
 const CONVERSION_FUEL: u64 = 50_000_000;
 
 /// One of the two modules that are compared.
@@ -49,6 +49,7 @@ impl DryRun<'_> {
             changes.sort_by_key(|change| change.impact);
         }
 
+        // A failure of this node during a conversion makes the whole comparison invalid.
         if let Some(fault) = old.fault.take().or_else(|| new.fault.take()) {
             return Err(fault.into());
         }
@@ -63,8 +64,7 @@ struct ModuleConverter<'a> {
     schema: Option<Schema>,
     /// The instance of the previous conversion, if it can be used again.
     instance: RefCell<Option<Box<dyn Instance>>>,
-    /// A failure of this node, as opposed to one of the module. [`Converter`] cannot report it, so it is kept here. It
-    /// makes the whole comparison invalid.
+    /// A failure of this node, as opposed to one of the module. [`Converter`] cannot report it, so it is kept here.
     fault: RefCell<Option<Fault>>,
 }
 
@@ -89,6 +89,7 @@ impl<'a> ModuleConverter<'a> {
         if self.fault.borrow().is_some() {
             return Err(String::new());
         }
+        // The module expects the kind of the payload as the first byte.
         let input = [&[kind as u8], bytes].concat();
         let outcome = match self.call(export, &input) {
             Ok(outcome) => outcome,
@@ -106,6 +107,7 @@ impl<'a> ModuleConverter<'a> {
         }
     }
 
+    /// The outer error is a failure of this node, and the inner one is a trap of the module.
     fn call(&self, export: Export, input: &[u8]) -> Result<Result<ModuleReturn, Trap>, Fault> {
         if self.dry_run.is_cancelled() {
             return Err(Fault::new("the client has gone"));

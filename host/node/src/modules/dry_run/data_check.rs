@@ -1,8 +1,11 @@
 //! Two passes over the stored data, for a dry run and for the check before an activation.
 //!
 //! First the new module decodes all values. Then `quorate_upgrade` compares what the active and the new module read
-//! from each row. This finds a type that has changed while the state version has not. No migration would fail for that,
-//! and a replay notices it only if a recent command or query reads such a value.
+//! from each row.
+//!
+//! For example, an author changes the type of a field, but does not raise the module's *state version*. No migration
+//! runs then, and the new module misreads the old rows. A replay of recent commands and queries would notice that only
+//! if one of them happened to read such a row.
 
 use std::sync::Arc;
 
@@ -31,6 +34,8 @@ pub(super) enum RowEffect {
 
 impl DryRun<'_> {
     /// Lets the new module decode the data in `state`. Returns `None` if it does not export `quorate_check_data`.
+    ///
+    /// The module works in batches. `check` keeps the position between them, and collects the results.
     pub(super) async fn check_data(
         &self,
         state: Arc<dyn StateView>,
@@ -49,13 +54,14 @@ impl DryRun<'_> {
             }
             let values_before = check.values;
             has_more = check.add(called.outcome);
-            // A trap does not say which value caused it, so the row is searched for.
+            // A trap does not say which value caused it, so search the batch for that row.
             if check.has_trapped
-                && let Some(row) = self.upgrade(&*state).trapping_row(&check.next)?
+                && let Some(row) = self.comparison_input(&*state).trapping_row(&check.next)?
             {
                 check.error = check.error.map(|error| format!("{error}, {row}"));
             }
-            if !self.watcher.should_continue(check.values - values_before) {
+            let values_in_batch = check.values - values_before;
+            if !self.watcher.should_continue(values_in_batch) {
                 return Err(Error::Busy);
             }
             if self.is_past(deadline) {
@@ -72,8 +78,8 @@ impl DryRun<'_> {
         }))
     }
 
-    /// Adds to `report` the data that the new module would lose or reinterpret after its activation on `copy`. With
-    /// `changed`, only the rows of that view are compared.
+    /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is the state on
+    /// which the new module was activated. If there is a `changed` view, only its rows are compared.
     ///
     /// If `report` says that the module cannot even decode the data, nothing is compared, and only a hint is added.
     pub(super) fn compare_data(
@@ -88,7 +94,7 @@ impl DryRun<'_> {
             is_written: &|key| copy.is_written(key),
             changed,
             goes_on: &|rows| self.watcher.should_continue(rows as u64) && !self.is_past(deadline),
-            ..self.upgrade(copy)
+            ..self.comparison_input(copy)
         };
         if report.error.is_some() {
             report.hint = Some(upgrade.unreadable_hint()?.to_owned());
@@ -103,8 +109,8 @@ impl DryRun<'_> {
         Ok(if comparison.migrates { RowEffect::Migrated } else { RowEffect::Unchanged })
     }
 
-    /// Describes an activation of the new module that writes nothing to `state`.
-    fn upgrade<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
+    /// Returns the input for `quorate_upgrade`, for an activation of the new module that writes nothing to `state`.
+    fn comparison_input<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
         Upgrade {
             modules: &*self.modules,
             limits: &self.candidate.limits.module,

@@ -1,10 +1,11 @@
-//! Checks all data before an activation, while commands keep changing it.
+//! Checks before an activation that the new module would lose no data, while commands keep changing that data.
 //!
 //! The check runs on a thread of its own, in these steps:
 //!
 //! 1. The *full pass* tries the activation on a copy of the state, and lets both modules read all data. Its result is
 //!    the verdict.
-//! 2. The check waits until an activation asks for its clearance. Meanwhile it collects the keys that commands change.
+//! 2. The check waits until an activation asks for its *clearance*, the permission to be proposed. Meanwhile it
+//!    collects the keys that commands change.
 //! 3. It checks these keys in *rounds*. Each round covers the writes during the one before, so the rounds get shorter.
 //! 4. During the last round, the gateway holds back all proposals. The activation gets this hold, so the data that has
 //!    passed is exactly the data that the new module gets.
@@ -13,7 +14,7 @@
 //! the cases in which steps 3 and 4 cannot work key by key.
 //!
 //! *Background work* is what the active module still does after its own activation: converting rows and filling
-//! indexes.
+//! indexes. An index is *stale* if it does not match its rows. An activation repairs such an index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,14 +40,15 @@ use crate::modules::{ActivationFailure, Error};
 
 /// The check fails after this many full passes.
 const FULL_PASSES_MAX: u32 = 10;
-/// Rounds in which the check tries to catch up with the commands.
+/// The check tries to catch up with the commands in this many rounds.
 const ROUNDS_MAX: u32 = 10;
-/// After a round that is this short or this small, the next one can run while commands wait.
+/// After a round that took at most this long, the next one is the last: commands wait while it runs.
 const SHORT_ROUND: Duration = Duration::from_millis(100);
+/// The same holds after a round with at most this many changed keys.
 const SMALL_ROUND_KEYS: usize = 200;
-/// If the rounds do not get that short, commands may wait for a round of this length.
+/// The longest round for which commands are made to wait. If the rounds stay longer, the check fails.
 const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
-/// A quick migration of at most this many keys is tried again while commands wait.
+/// Up to this many keys, the last round repeats a whole migration, if that takes at most [`LONGEST_LAST_ROUND`].
 const SMALL_DATA_KEYS: u64 = 1000;
 /// Interval at which an idle check collects the changed keys, or looks at the background work.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,6 +63,7 @@ struct FullPass {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Recheck {
     /// The activation leaves the rows as they are, so each changed row can be checked alone.
+    /// `compares_indexes` also checks that the indexes match the rows.
     ChangedKeys { compares_indexes: bool },
     /// A migration may read any key. The data is small enough to try the migration again.
     Everything,
@@ -92,7 +95,7 @@ pub(super) struct FullCheck<'a> {
     disk_had_room: bool,
 }
 
-/// The modules call this regularly while they read, so it also keeps collecting the changed keys.
+/// `should_continue` is called regularly while the modules read, so it also collects the changed keys.
 impl Watcher for FullCheck<'_> {
     fn should_continue(&self, progress: u64) -> bool {
         self.task.add_progress(progress);
@@ -121,9 +124,10 @@ impl<'a> FullCheck<'a> {
             check.wait_for_activation().await?;
             verdict.require_pass(&task.accepted())?;
 
-            // A round has found something that this full pass accepts. That is a stale index, which the activation
-            // repairs. Further rounds must not fail for it again.
-            if earlier_passes > 0 && matches!(recheck, Recheck::ChangedKeys { .. }) {
+            // A full pass is repeated only after a round has failed. Unlike a round, it runs the activation first. So
+            // if it has passed, the round has probably failed for a stale index, and the next one would fail again.
+            let follows_failed_round = earlier_passes > 0;
+            if follows_failed_round && matches!(recheck, Recheck::ChangedKeys { .. }) {
                 recheck = Recheck::ChangedKeys { compares_indexes: false };
             }
             if recheck == Recheck::Nothing {
@@ -136,30 +140,37 @@ impl<'a> FullCheck<'a> {
         Err(Error::CheckUnfinished("commands keep changing what it has checked"))
     }
 
-    /// Reports progress, and fails if the check should stop.
-    fn require_wanted(&self, progress: u64) -> Result<(), Error> {
-        if self.should_continue(progress) { Ok(()) } else { Err(Error::Busy) }
+    /// Adds values, rows or steps to the progress that operators see. Fails if the check should stop.
+    fn report_progress(&self, count: u64) -> Result<(), Error> {
+        if self.should_continue(count) { Ok(()) } else { Err(Error::Busy) }
     }
 
-    /// Step 1.
+    /// Fails if the check should stop. Like each report of progress, this also collects the changed keys.
+    fn require_wanted(&self) -> Result<(), Error> {
+        self.report_progress(0)
+    }
+
+    /// Step 1: tries the activation on a copy of the newest state, and checks all data of that copy.
     async fn full_pass(&self, dry_run: &DryRun<'_>) -> Result<FullPass, Error> {
         loop {
             let view = Arc::new(MovingView::new(self.changed.lock().restart()));
             let has_work = has_background_work(&*view)?;
             match self.try_activation(dry_run, view.clone()).await? {
                 Trial::Succeeded { copy, pause } => {
-                    // Rows that the trial has written match only the state from which it made them. So the view below
-                    // the copy may move only if there are none.
+                    // A view that stays on one state keeps the database from reusing pages, so let it follow the newest
+                    // state. That would be wrong if the trial has written rows, because they fit only the old state.
                     if !copy.has_changed_collections() {
                         self.changed.lock().keep_moving(&view);
                     }
                     return self.check_copy(dry_run, &copy, pause).await;
                 }
+                // The new module refuses to begin before the background work has ended. Wait, and try again.
                 Trial::Failed { why, .. } if has_work && background::is_too_early(&why) => {
                     drop(view);
                     self.wait_for_background_work(dry_run).await?;
                 }
-                // The real activation may go ahead. It fails as quickly, and then all nodes know the reason.
+                // Let the real activation go ahead. It fails in its first step too, so it changes no data, and it
+                // records the reason on all nodes.
                 Trial::Failed { steps: 1, .. } => {
                     let verdict = Verdict { data: None, pause: ExpectedPause::default() };
                     return Ok(FullPass { verdict, recheck: Recheck::Failure });
@@ -195,7 +206,7 @@ impl<'a> FullCheck<'a> {
             if !commands_still_wait {
                 break;
             }
-            self.require_wanted(1)?;
+            self.report_progress(1)?;
             self.move_to_disk_if_large(&copy)?;
             yield_now().await;
         }
@@ -211,6 +222,7 @@ impl<'a> FullCheck<'a> {
         })
     }
 
+    /// Moves the writes of a large trial from memory to the disk.
     fn move_to_disk_if_large(&self, copy: &ScratchState) -> Result<(), Error> {
         if !copy.is_large() {
             return Ok(());
@@ -240,7 +252,7 @@ impl<'a> FullCheck<'a> {
                 }
             }
             self.task.begin_stage(CheckStage::Waiting, Some(rows_done + rows_left));
-            self.require_wanted(rows_done)?;
+            self.report_progress(rows_done)?;
             self.deps.driver.sleep(IDLE_INTERVAL).await;
         }
     }
@@ -261,12 +273,13 @@ impl<'a> FullCheck<'a> {
         };
         self.task.begin_stage(CheckStage::Comparing, Some(count.with_value));
         let row_effect = dry_run.compare_data(copy, None, &mut report)?;
-        self.require_wanted(0)?;
+        self.require_wanted()?;
 
         let is_small = count.all <= SMALL_DATA_KEYS;
         let is_quick = Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND;
         let recheck = match row_effect {
-            // If the trial has repaired indexes, the real activation repairs the same ones. Until then they are stale.
+            // The rows are unchanged, so any write of the trial has gone to an index. In the real data, that index
+            // stays stale until the real activation, so the rounds must not compare the indexes.
             RowEffect::Unchanged => {
                 Recheck::ChangedKeys { compares_indexes: !copy.has_changed_collections() }
             }
@@ -295,10 +308,10 @@ impl<'a> FullCheck<'a> {
         Ok(count)
     }
 
-    /// Step 2.
+    /// Step 2: waits until an activation asks for its clearance.
     async fn wait_for_activation(&self) -> Result<(), Error> {
         while !self.task.has_waiting_activation() {
-            self.require_wanted(0)?;
+            self.require_wanted()?;
             tokio::select! {
                 biased;
                 () = self.task.activation_wanted.notified() => {}
@@ -330,11 +343,12 @@ impl<'a> FullCheck<'a> {
         }
     }
 
-    /// Runs rounds until commands can wait for the next one. Returns false if a round does not pass.
+    /// Step 3: runs rounds until one is so short that commands can wait for the next. Returns false if a round does
+    /// not pass.
     async fn catch_up(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<bool, Error> {
         let mut took = Duration::ZERO;
-        let mut rounds = 0;
-        while rounds < ROUNDS_MAX {
+        let mut counted_rounds = 0;
+        while counted_rounds < ROUNDS_MAX {
             let started_at = self.deps.driver.now();
             let Round::Passed { changed_keys } = self.round(dry_run, recheck).await? else {
                 return Ok(false);
@@ -345,7 +359,7 @@ impl<'a> FullCheck<'a> {
             }
             // Background work may write faster than the check reads, but it ends. So those rounds do not count.
             if !has_background_work(&*self.deps.state.view())? {
-                rounds += 1;
+                counted_rounds += 1;
             }
         }
         if took > LONGEST_LAST_ROUND {
@@ -365,17 +379,29 @@ impl<'a> FullCheck<'a> {
             let verdict = Verdict { data, pause: ExpectedPause::default() };
             verdict.passes(&self.task.accepted())
         } else {
-            match self.try_activation(dry_run, changed.whole).await? {
-                // The real activation fails as quickly, and changes no data.
-                Trial::Failed { steps: 1, .. } => true,
-                Trial::Succeeded { copy, pause } if recheck == Recheck::Everything => {
-                    let pass = self.check_copy(dry_run, &copy, pause).await?;
-                    pass.verdict.passes(&self.task.accepted())
-                }
-                _ => false,
-            }
+            self.repeat_trial(dry_run, changed.whole, recheck).await?
         };
         Ok(if has_passed { Round::Passed { changed_keys } } else { Round::NeedsFullPass })
+    }
+
+    /// The round for [`Recheck::Everything`] and [`Recheck::Failure`]: tries the activation again, on `newest`. Returns
+    /// true if the real activation would lose no data.
+    async fn repeat_trial(
+        &self,
+        dry_run: &DryRun<'_>,
+        newest: Arc<dyn StateView>,
+        recheck: Recheck,
+    ) -> Result<bool, Error> {
+        Ok(match self.try_activation(dry_run, newest).await? {
+            // The real activation would fail in its first step too, and change no data.
+            Trial::Failed { steps: 1, .. } => true,
+            Trial::Succeeded { copy, pause } if recheck == Recheck::Everything => {
+                let pass = self.check_copy(dry_run, &copy, pause).await?;
+                pass.verdict.passes(&self.task.accepted())
+            }
+            // The trial has ended differently than in the full pass.
+            _ => false,
+        })
     }
 
     /// Decodes and compares the changed keys. Returns `None` if the module has no function for the check.
@@ -387,14 +413,14 @@ impl<'a> FullCheck<'a> {
     ) -> Result<Option<DataCheckReport>, Error> {
         self.task.begin_stage(CheckStage::CatchingUp, None);
         let changed = Arc::new(changed);
-        // In data that it has not prepared yet, a module does not compare the indexes with the rows.
+        // `is_unprepared` tells the module that its indexes are not filled yet, so that it does not compare them.
         let check = DataCheck { is_unprepared: !compares_indexes, ..DataCheck::default() };
         let Some(mut report) = dry_run.check_data(changed.clone(), check).await? else {
             return Ok(None);
         };
         let copy = ScratchState::new(changed.whole.clone());
         dry_run.compare_data(&copy, Some(&*changed), &mut report)?;
-        self.require_wanted(0)?;
+        self.require_wanted()?;
         Ok(Some(report))
     }
 }

@@ -27,12 +27,12 @@ use crate::modules::error::Error;
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of entries from before the flush whose commands are repeated.
 const REPEATED_ENTRIES_MAX: u64 = 256;
-/// Number of entries that are searched for these. Most entries can lack a client's command, if a busy relay delivers
-/// messages from other services.
+/// Maximum number of entries that are searched to find those. If many messages arrive from other services, most entries
+/// have no command of a client.
 const SEARCHED_ENTRIES_MAX: u64 = 16 * REPEATED_ENTRIES_MAX;
 
 impl DryRun<'_> {
-    /// Replays the log since the last flush.
+    /// Replays the log since the last flush of the state to disk.
     pub(super) async fn replay_since_flush(&self) -> Result<ReplayReport, Error> {
         let flushed = self.deps.state.flushed();
         let from = flushed.position().map_or(0, |position| position.index + 1);
@@ -83,7 +83,7 @@ impl DryRun<'_> {
         Ok(Some(why))
     }
 
-    /// Returns the reason if it stops early. A wrong hash also ends the replay, but is recorded in
+    /// Returns the reason if the replay stops early. A wrong hash also ends the replay, but is recorded in
     /// `report.diverged_at`.
     async fn replay_entries(
         &self,
@@ -108,7 +108,8 @@ impl DryRun<'_> {
                 }
                 let index = entry.position.index;
                 if entry.kind == EntryKind::Normal {
-                    // The copies have different modules, so an activation would have different effects on them.
+                    // The replay runs on two copies of the state: one with the active module, and one with the new
+                    // module. An activation would have a different effect on each.
                     if Entry::may_activate_module(&entry.content) {
                         return Ok(Some(format!("a deployment was tried at entry {index}")));
                     }
@@ -133,7 +134,8 @@ impl DryRun<'_> {
     ) -> Result<(), Error> {
         let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
         let must_stop = || self.deps.driver.now() >= deadline || self.is_cancelled();
-        // If the replay has left out entries since the flush, all entries since the flush are repeated too.
+        // `report.from` is the first entry after the flush. A complete replay has covered everything from there on.
+        // Otherwise those entries are repeated too.
         let end = if report.complete { report.from } else { self.applied_end() };
         let mut next = self.first_repeated_index(report.from).await?;
         while next < end && !must_stop() {
@@ -155,10 +157,10 @@ impl DryRun<'_> {
         Ok(())
     }
 
-    /// Searches the log backwards from `end`, until it has found [`REPEATED_ENTRIES_MAX`] entries with requests of
-    /// clients. Returns the index at which the search has stopped.
+    /// Returns the index at which the last [`REPEATED_ENTRIES_MAX`] entries with client requests before `end` begin. If
+    /// there are fewer, returns the oldest index that was searched.
     async fn first_repeated_index(&self, mut end: u64) -> Result<u64, Fault> {
-        // An operator skips an operation because it panics. It would panic again.
+        // Do not go back to an operation that an operator has skipped. It has panicked once, and would panic again.
         let after_skips = self.newest_skipped_index().map_or(0, |index| index + 1);
         let first_in_log = self.deps.log.bounds().first;
         let oldest = end.saturating_sub(SEARCHED_ENTRIES_MAX).max(after_skips).max(first_in_log);
@@ -183,6 +185,7 @@ impl DryRun<'_> {
             }
             let found = indexes_with_requests.len();
             if let Some(surplus) = found.checked_sub(REPEATED_ENTRIES_MAX as usize) {
+                // Leave out the `surplus` oldest entries.
                 indexes_with_requests.sort_unstable();
                 return Ok(indexes_with_requests[surplus]);
             }

@@ -1,5 +1,8 @@
 //! Executes commands and queries with both the active and the new module, and records where the answers differ.
 //!
+//! An entry is *replayed* on the state that it first ran on, exactly as it was. A command is *repeated* on the newest
+//! state, as if its client sent it again. `replay.rs` chooses the entries for both.
+//!
 //! As in the report, `was` is a result of the active module, and `would` is one of the new module.
 
 use std::collections::BTreeMap;
@@ -24,7 +27,7 @@ use quorate_trial::{
 use super::{DryRun, ScratchState};
 use crate::modules::error::Error;
 
-/// Different answers that the report shows. Further ones are only counted.
+/// Maximum number of differing answers that the report shows. Further ones are only counted.
 const DIFFERENCES_MAX: usize = 20;
 /// The same for answers that only have new fields.
 const EXTENSIONS_MAX: usize = 5;
@@ -48,17 +51,18 @@ struct BothResults {
 }
 
 impl<'a> ReplayComparison<'a> {
-    /// `new` must have the new module stored. Its base becomes the state of the active module.
+    /// `new` must have the new module stored. `old` starts from the same base, without the writes of `new`.
     pub(super) fn new(dry_run: &'a DryRun<'a>, new: ScratchState) -> Result<Self, Fault> {
         let old = ScratchState::new(Arc::clone(&new.base));
         let comparison = Comparison::new(&old, &new, dry_run.candidate.hash)?;
         Ok(Self { dry_run, old, new, comparison, next_index: dry_run.applied_end() })
     }
 
+    /// Applies `entry` with the active module, and then with the new one.
     fn apply_to_both(&self, index: u64, entry: &mut Entry) -> Result<BothResults, Fault> {
         let modules = &*self.dry_run.modules;
         let was = self.old.apply(modules, index, entry, &[])?;
-        // Some commands name the module that must execute them.
+        // A command with an idempotency key names its module, and any other one refuses it. So name the new module.
         self.comparison.address(entry);
         let would = self.new.apply(modules, index, entry, &[])?;
         Ok(BothResults { was, would })
@@ -81,16 +85,7 @@ impl<'a> ReplayComparison<'a> {
             }
             report.compared_hashes += 1;
         }
-        report.entries += 1;
-        report.fuel_was += was.stats.fuel;
-        report.fuel_would += would.stats.fuel;
-        report.traps_was += was.stats.traps.len() as u64;
-        report.traps_would += would.stats.traps.len() as u64;
-        for (operation, result) in entry.operations.iter().zip(&was.results) {
-            if is_request(operation) && matches!(result, OperationResult::Responded { .. }) {
-                report.commands += 1;
-            }
-        }
+        count_replayed(&entry, &was, &would, report);
         for difference in self.comparison.differences(&entry, &was.results, &would.results) {
             self.add_command_difference(index, &difference, report);
         }
@@ -105,6 +100,7 @@ impl<'a> ReplayComparison<'a> {
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
         for (position, operation) in (0..).zip(entry.operations) {
+            // Only commands of clients, and the creation of their sessions, are repeated.
             if !is_request(&operation) {
                 continue;
             }
@@ -113,7 +109,7 @@ impl<'a> ReplayComparison<'a> {
                 report.repeated += 1;
             }
             let seed = self.dry_run.deps.driver.random();
-            // With time 0, the replicated clock advances by a microsecond.
+            // The time 0 does not set the replicated clock, which then advances by only a microsecond.
             let mut new_entry = Entry { time_us: 0, seed, operations: vec![repeated] };
             let BothResults { was, would } = self.apply_to_both(self.next_index, &mut new_entry)?;
             self.next_index += 1;
@@ -133,6 +129,7 @@ impl<'a> ReplayComparison<'a> {
             Operation::Command { header: CommandHeader { session, .. }, payload } => {
                 let SessionProgress { generation, last_executed, .. } =
                     self.ensure_session(session)?;
+                // Make it the session's next command, with no earlier one pending.
                 let request = RequestId(last_executed.0.saturating_add(1));
                 let header =
                     CommandHeader { session, generation, request, lowest_pending: request };
@@ -143,8 +140,11 @@ impl<'a> ReplayComparison<'a> {
                 if let Some(session) = header.session {
                     self.ensure_session(session)?;
                 }
+                // No two repeated commands have the same index, so their keys differ too.
                 header.key = half_hash(&self.next_index.to_be_bytes());
+                // The command may be older than the active module, which would then refuse it.
                 header.module = self.comparison.replaced;
+                // Drop the command's number in its client's sequence, so that it need not follow an earlier command.
                 header.position = None;
                 Some(operation)
             }
@@ -179,17 +179,20 @@ impl<'a> ReplayComparison<'a> {
         Ok(progress)
     }
 
+    /// Runs a query on both copies, and reports a different answer.
     pub(super) fn compare_query(&self, payload: &[u8], report: &mut ReplayReport) {
         // A fault in a dry run must not stop the node, so these queries get a `NodeFailure` of their own.
         let queries =
             Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
         let answer_on = |state: &ScratchState| {
             let view = state.view();
+            // The time 0 stands for that of the last entry. The query has no session, and its client has no name.
             queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
         };
         let was = answer_on(&self.old);
         let would = answer_on(&self.new);
         let is_overloaded = |answer: &Outcome| matches!(answer, Outcome::Overloaded { .. });
+        // This outcome depends on the load of the node, and says nothing about the modules.
         if is_overloaded(&was) || is_overloaded(&would) {
             return;
         }
@@ -233,6 +236,25 @@ impl<'a> ReplayComparison<'a> {
     }
 }
 
+/// Adds a replayed entry, with its fuel, traps and answered commands, to the totals of the report.
+fn count_replayed(
+    entry: &Entry,
+    was: &EntryResult,
+    would: &EntryResult,
+    report: &mut ReplayReport,
+) {
+    report.entries += 1;
+    report.fuel_was += was.stats.fuel;
+    report.fuel_would += would.stats.fuel;
+    report.traps_was += was.stats.traps.len() as u64;
+    report.traps_would += would.stats.traps.len() as u64;
+    for (operation, result) in entry.operations.iter().zip(&was.results) {
+        if is_request(operation) && matches!(result, OperationResult::Responded { .. }) {
+            report.commands += 1;
+        }
+    }
+}
+
 fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
     match answer {
         Outcome::Success { payload } => text.payload(PayloadKind::Answer, payload),
@@ -246,8 +268,8 @@ fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
     }
 }
 
-/// Counts a difference, and describes it if it is among the first. `is_extended` says that the new answer only has more
-/// fields.
+/// Counts a difference, and describes it if the report has room. `is_extended` says that the new answer only has more
+/// fields. Clients ignore these, so such differences have a list of their own.
 fn add_difference(
     report: &mut ReplayReport,
     is_extended: bool,

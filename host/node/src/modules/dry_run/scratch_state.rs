@@ -19,7 +19,7 @@ const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// Among the module's keys, the SDK keeps its own records under this prefix. All other keys belong to collections.
 const LIBRARY_RECORDS: &[u8] = b"quorate.";
 
-/// Also counts what a module reads and writes. Clones share their writes and counters.
+/// The copy. It also counts what a module reads and writes. Clones share their writes and counters.
 #[derive(Debug, Clone)]
 pub(super) struct ScratchState {
     pub(super) base: Arc<dyn StateView>,
@@ -112,12 +112,12 @@ impl ScratchState {
     /// Returns the module's keys that have a write in memory, each with its newest value. `None` is a deletion.
     pub(super) fn module_writes(&self) -> Vec<(Vec<u8>, Option<Value>)> {
         let writes = self.writes.read();
-        let writes = writes.recent.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
-        writes.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
+        let of_module = writes.recent.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
+        of_module.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
     }
 
-    /// Returns true if this copy has written or deleted `key`. Also true if the file cannot be read: the next read of
-    /// the key then reports the error.
+    /// Returns true if this copy has written or deleted `key`. If the temporary file cannot be read, returns true as
+    /// well. The error is not lost: the next read of the key reports it.
     pub(super) fn is_written(&self, key: &[u8]) -> bool {
         let writes = self.writes.read();
         let is_in_file = |file: &ScratchFile| !matches!(file.written(key), Ok(None));

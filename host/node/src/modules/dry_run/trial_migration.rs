@@ -26,7 +26,8 @@ pub(super) enum TrialActivation {
 }
 
 impl DryRun<'_> {
-    /// Activates the candidate on `copy`, whose newest entry is `applied_index`, and reports on the migration.
+    /// Activates the *candidate*, the new module, on `copy`, and reports on the migration. `applied_index` is the last
+    /// entry that `copy` has applied.
     ///
     /// # Errors
     /// [`Error::Migrating`] if the state is being migrated to another module.
@@ -90,6 +91,7 @@ impl DryRun<'_> {
 
     /// Adds the writes of the migration to `report`, and the size of the module's data before and after it.
     fn measure(&self, copy: &ScratchState, report: &mut MigrationReport) -> Result<(), Error> {
+        // An overwritten key counts in both sums: its old value is removed, and its new value is added.
         let mut added = DataSize::default();
         let mut removed = DataSize::default();
         for (key, new_value) in copy.module_writes() {
@@ -139,7 +141,9 @@ impl DryRun<'_> {
             lines: Vec::new(),
         };
         let active = self.candidate.active.as_ref().map(|active| active.hash);
-        let failed = self.module_log.with_cause(failed, active, 0);
+        // The trial has a log of its own, so all its lines count.
+        let since_line = 0;
+        let failed = self.module_log.with_cause(failed, active, since_line);
         ActivationFailure::new(why, hook(&self.candidate.operation), Some(failed)).message
     }
 }

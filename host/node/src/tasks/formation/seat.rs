@@ -1,6 +1,7 @@
 //! A node without data looks for an existing cluster among its peers, and asks the leader for its seat.
 //!
-//! `tasks/members/seats.rs` explains seats, and has the leader's side.
+//! A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory.
+//! `tasks/members/seats.rs` has the leader's side.
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ pub(super) enum Search {
     NoCluster { errors: Vec<String> },
 }
 
+/// Asks one peer after the other for `seat`, until a leader admits or refuses this node.
 pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
     let NodeContext { settings, local_node, transport, .. } = node;
     let incarnation = local_node.name().incarnation;
@@ -63,7 +65,7 @@ pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
 /// Saves the identity that the leader has given to this node, for its next start.
 async fn accept(node: &NodeContext, identity: Identity) -> Search {
     if identity.node == node.id() {
-        // The node already runs with this id. It joins when the leader calls it, as a founder does.
+        // The node already runs with this id. It joins when the leader calls it, like a node of a new cluster.
         return Search::Waiting("the node is a member, and waits for its leader".to_owned());
     }
     let disk = Arc::clone(&node.disk);

@@ -1,4 +1,7 @@
 //! Adds invited nodes to the cluster, as learners.
+//!
+//! An invitation reserves an id in the membership plan, and gives the operator a *join token*. The new node proves that
+//! it has this token with a key that the plan also has, `join_key`.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +31,7 @@ impl Members {
         let plan =
             plan.map_err(|fault| fault.to_string())?.ok_or("the cluster is not ready yet")?;
         let planned = plan.members.get(&request.node).filter(|planned| {
-            // The key of a seat is not secret, so it must never count as a token.
+            // Nodes that join by `node.seat` have no token. Their `SEAT_KEY` is a public constant, and proves nothing.
             planned.join_key != SEAT_KEY && request.is_proven(&planned.join_key)
         });
         let Some(planned) = planned else {
@@ -41,10 +44,11 @@ impl Members {
             return Err("the members of the cluster are being changed".to_owned());
         }
         let name = NodeName { node: request.node, incarnation: request.member.incarnation };
-        // Only a node without a log asks. So it must not have acknowledged anything.
+        // Only a node without a log asks. If it has voted or acknowledged anything before, it has lost its data.
         let had_log = membership.voters.contains(request.node)
             || self.acknowledged.by(name) != DurableLogEnd::default();
         match membership.members.get(&request.node) {
+            // The same data directory asks again, because the answer got lost.
             Some(member) if member.incarnation == name.incarnation && !had_log => {
                 return Ok(answer);
             }

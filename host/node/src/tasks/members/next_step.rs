@@ -1,4 +1,7 @@
 //! The next step towards the membership plan. A pure function, so that tests can try many cases.
+//!
+//! The *plan* lists the members that operators want. A planned member that `replaces` another one is its *successor*.
+//! `tasks/members.rs` calls [`next_step`] on the leader, and carries the step out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,14 +26,14 @@ pub(crate) struct Seen<'a> {
     pub(crate) members: &'a BTreeMap<NodeId, Member>,
     /// Members that answered in the last second, and the leader.
     pub(crate) answering: BTreeSet<NodeId>,
-    /// Members that have not answered for so long that they can lose their seat.
+    /// Members that have not answered for so long that a new node may take their seat (`seats.rs`).
     pub(crate) silent: BTreeSet<NodeId>,
-    /// Members that have all entries that were committed half a second ago. A number of entries would
-    /// say nothing about their size.
+    /// Members that have all entries that were committed half a second ago. A limit on the number of
+    /// missing entries would not do, because entries differ in size.
     pub(crate) caught_up: BTreeSet<NodeId>,
     /// Number of entries that each member lacks.
     pub(crate) behind: BTreeMap<NodeId, u64>,
-    /// Wall clock in microseconds since the Unix epoch.
+    /// A time that most voters' clocks have passed, in microseconds since the Unix epoch. 0 if it is unknown.
     pub(crate) now_us: u64,
 }
 
@@ -77,8 +80,8 @@ impl Seen<'_> {
             && self.caught_up.contains(&node)
     }
 
-    /// Returns the node that can replace `node` now, if there is one. Others with the same
-    /// task may have died since they joined.
+    /// Returns the node that can replace `node` now, if there is one. Other successors of the same
+    /// node may have died since they joined.
     fn successor(&self, node: NodeId) -> Option<NodeId> {
         let mut planned = self.successors(node);
         planned.find(|successor| {
@@ -100,8 +103,11 @@ impl Seen<'_> {
         !self.plan.members.contains_key(&node) || self.successor(node).is_some()
     }
 
-    /// Returns true for a silent learner in a seat, if the node that it should replace is back. The seat has its old
-    /// data directory again, so no process will ever use the id of the learner.
+    /// Returns true for a learner that will never come back.
+    ///
+    /// A *seat* is a stable position whose node gets a new id with each data directory. For example, node 2 starts with
+    /// an empty directory, and joins as learner 1002. Then an operator puts the old directory back. Node 2 answers
+    /// again, and no process will ever use the id 1002.
     fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
         planned.join_key == SEAT_KEY
             && self.silent.contains(&node)
@@ -115,17 +121,18 @@ impl Seen<'_> {
         // The leader leaves last, after another node has taken over.
         let stays = |node: &NodeId| *node == self.own || !self.must_leave(*node);
         let mut wanted: BTreeSet<NodeId> = current.iter().copied().filter(stays).collect();
-        let ready = self.plan.members.iter().filter(|(node, _)| {
+        let ready_learners = self.plan.members.iter().filter(|(node, _)| {
             !current.contains(*node) && self.is_ready(**node) && !self.must_leave(**node)
         });
-        let (successors, others): (Vec<_>, Vec<_>) = ready.partition(|(node, planned)| {
+        // A successor takes over the vote of the node that it replaces. Any other learner would add a vote.
+        let (successors, others): (Vec<_>, Vec<_>) = ready_learners.partition(|(node, planned)| {
             current.contains(&planned.replaces) && self.successor(planned.replaces) == Some(**node)
         });
         wanted.extend(successors.into_iter().map(|(node, _)| *node));
-        // An even number of voters survives no more failures than the odd number below it. So new
-        // voters come only in such numbers that the result is odd.
-        let surplus = (wanted.len() + others.len() + 1) % 2;
-        let count = others.len().saturating_sub(surplus);
+        // An even number of voters survives no more failures than the odd number below it. So if adding all others gave
+        // an even number, one of them stays a learner.
+        let would_be_even = (wanted.len() + others.len()).is_multiple_of(2);
+        let count = if would_be_even { others.len().saturating_sub(1) } else { others.len() };
         wanted.extend(others.into_iter().take(count).map(|(node, _)| *node));
         wanted
     }
@@ -138,6 +145,14 @@ impl Seen<'_> {
 }
 
 /// Returns the next step, or `None` if the members match the plan, or nothing can be done now.
+///
+/// The first of these steps that is possible wins:
+///
+/// 1. Finish a change of the voters that is under way (joint consensus).
+/// 2. Change the voters.
+/// 3. Transfer leadership, if the leader must leave.
+/// 4. Remove from the plan the members that have left, or that will never join.
+/// 5. Remove the learners that are not in the plan.
 pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     let Seen { own, plan, voters, members, .. } = seen;
     if voters.is_joint() {
@@ -151,9 +166,9 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     if current.contains(own) && seen.must_leave(*own) {
         let can_lead =
             |node: &NodeId| seen.answering.contains(node) && !seen.must_leave(*node) && node != own;
-        let successors: BTreeSet<NodeId> = current.iter().copied().filter(can_lead).collect();
-        if !successors.is_empty() {
-            return Some(Step::TransferLeadership(successors));
+        let candidates: BTreeSet<NodeId> = current.iter().copied().filter(can_lead).collect();
+        if !candidates.is_empty() {
+            return Some(Step::TransferLeadership(candidates));
         }
     }
     if let Some(plan) = without_finished(seen) {
@@ -175,10 +190,10 @@ fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
         let is_expired = planned.join_until_us < seen.now_us && !seen.members.contains_key(node);
         !has_left && !is_expired && !seen.is_abandoned(*node, planned)
     });
-    let left: BTreeSet<NodeId> = next.members.keys().copied().collect();
+    let remaining: BTreeSet<NodeId> = next.members.keys().copied().collect();
     for planned in next.members.values_mut() {
-        // A node that replaces a failed replacement takes over its task.
-        while planned.replaces != NOBODY && !left.contains(&planned.replaces) {
+        // If C replaces B, and B was to replace A but is gone, then C replaces A.
+        while planned.replaces != NOBODY && !remaining.contains(&planned.replaces) {
             let gone = seen.plan.members.get(&planned.replaces);
             planned.replaces = gone.map_or(NOBODY, |gone| gone.replaces);
         }

@@ -1,7 +1,11 @@
 //! Tells operators why a member is not as the membership plan wants it yet.
 //!
-//! Current CLIs decide by the [`MemberState`]. CLIs of 0.1.3 decide by the first word of the note. So exactly the notes
-//! of `SeatOpen` and `TakingSeat` must begin with "seat ", and exactly that of `Spare` with "spare".
+//! A *note* has a [`MemberState`] for programs, and a text for people. But CLIs of release 0.1.3 look at the first word
+//! of the text. So the texts of `SeatOpen` and `TakingSeat` must begin with "seat ", and that of `Spare` with "spare".
+//! No other text may begin with these words.
+//!
+//! A new node joins either by invitation, or in a *seat*: a stable position whose node gets a new id with each new data
+//! directory. The plan marks the latter with [`SEAT_KEY`].
 
 use quorate_admin_api::{MemberState, rfc3339};
 use quorate_core::records::PlannedMember;

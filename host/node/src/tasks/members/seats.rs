@@ -3,7 +3,7 @@
 //! A *seat* is a stable position in the cluster, such as "pod 2". Raft must not see a node that has lost its disk as
 //! the same node, so each new data directory gets a new id: seat 2 has the ids 2, 1002, 2002 and so on.
 //!
-//! A seat goes through these states:
+//! The *plan* is the replicated record of the wanted members. A seat goes through these states:
 //!
 //! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it.
 //! - *Open*: the plan has reserved an id, and the node that asks gets it. It joins as a learner.
@@ -28,12 +28,14 @@ use super::{Members, NOBODY};
 use crate::health::{self, Problem, Verdict};
 use crate::tasks::level_upgrade::LevelUpgrader;
 
-/// The `join_key` of a planned member in a seat. It needs no token, because its certificate proves the seat.
+/// Marks a planned member as one in a seat. Other members have the `join_key` of their join token. A node in a seat
+/// needs no token, because its certificate proves the seat.
 pub(super) const SEAT_KEY: [u8; 32] = [0xff; 32];
 
 /// A node that waits for its seat asks again within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
+/// The reason for a refusal after which the node should just ask again.
 const CHANGING: &str = "the members of the cluster are being changed";
 
 impl Members {
@@ -77,7 +79,7 @@ impl Members {
             .collect()
     }
 
-    /// Returns the id for the node that asks, or the reason why it must ask again later.
+    /// Adds the asking node as a learner, and returns its id. The error is the reason why it must ask again later.
     async fn admit(&self, request: SeatRequest) -> Result<NodeId, String> {
         let SeatRequest { seat, member, cluster_name } = request;
         let settings = &self.node.settings;
@@ -85,12 +87,14 @@ impl Members {
         if cluster_name != settings.cluster_name {
             return Err(format!("cluster.name is {:?} on the leader", settings.cluster_name));
         }
+
+        // Decide only by the newest plan, and by a membership that is settled.
         consensus.read_index().await.map_err(|error| error.to_string())?;
         let silent = self.silence.silent_members(&self.node);
         self.ensure_seat_level(&silent).await?;
         let plan = self.plan_of_this_cluster()?;
         let membership = consensus.membership();
-        // A new leader might not know a membership that is not committed.
+        // A membership that is not committed could still be lost with this leader.
         if !membership.is_committed || membership.voters.is_joint() {
             return Err(CHANGING.to_owned());
         }
@@ -102,11 +106,13 @@ impl Members {
         {
             return Ok(newest);
         }
+        // The seat is not free while one of its nodes has answered recently.
         if let Some(node) = occupants.iter().find(|occupant| !silent.contains(occupant)) {
             let seconds = settings.tuning.seat_silence.as_secs();
             return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
         }
 
+        // The seat is open if it has a reservation, closed if it is empty, and otherwise has only silent nodes.
         let has_not_expired = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
         let reserved = reservation(&plan, &membership.members, seat).filter(has_not_expired);
         let node = match reserved {
@@ -128,8 +134,9 @@ impl Members {
 
     /// Raises the cluster to the feature level that seats need, if it is not there yet.
     ///
-    /// The level usually rises only after all members have said that they support it. A founder that lost its data
-    /// right after the start never says so. But all nodes in seats support the level, so silent ones need not be asked.
+    /// A level usually rises only after all members have confirmed that they support it. A member that has lost its
+    /// data right after the cluster was formed never confirms, and so would block its own replacement. If the cluster
+    /// uses seats, all its nodes support this level. So the `silent` members need not be asked.
     async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), String> {
         if self.check_seat_level().is_ok() {
             return Ok(());
@@ -156,11 +163,14 @@ impl Members {
         if membership.members[&node].incarnation != asking.incarnation {
             return false;
         }
-        // A node asks while it runs under the first id of its seat. If that is the member's id, it is a founder.
-        if node == seat_of(node) {
+        // Until it is admitted, a node runs under the first id of its seat, which equals the seat's number. If that is
+        // the member's id, the node is one of those that formed the cluster, and has asked before its leader called.
+        let has_first_id = node == seat_of(node);
+        if has_first_id {
             return true;
         }
-        // A member with a later id asks only while it has no log. If it had one before, it has lost it.
+        // Under a later id, a node asks only while it has no log. That is fine if it has just missed the answer. But if
+        // it has a vote, or has acknowledged anything, it had a log, and has lost it.
         let name = NodeName { node, incarnation: asking.incarnation };
         let had_log = membership.voters.contains(node)
             || self.acknowledged.by(name) != DurableLogEnd::default();
@@ -180,7 +190,7 @@ impl Members {
                 .partition(|node| membership.voters.contains(*node));
         let replaces = match (voters.last(), learners.last()) {
             (Some(voter), _) => *voter,
-            // The new node takes over the replacement that the learner has not finished.
+            // The learner was to replace a node, but never got its vote. The new node replaces that node instead.
             (None, Some(learner)) => plan.members[learner].replaces,
             (None, None) => NOBODY,
         };
@@ -223,7 +233,7 @@ pub(crate) fn reservation(
     if is_reserved { Some(*node) } else { None }
 }
 
-/// Adds the next id of a seat to the plan, and returns it.
+/// Adds the next id of a seat to the plan, and returns it. The reservation expires at `until_us`.
 pub(crate) fn reserve(
     plan: &mut MembershipPlan,
     seat: u64,

@@ -1,4 +1,5 @@
-//! Finds the members that have not answered the leader for so long that another node may take their seat.
+//! Finds the members that have not answered the leader for so long that another node may take their *seat*,
+//! their stable position in the cluster.
 //!
 //! Raft knows when each member last answered. That is not enough: a new leader has not heard from anybody yet. So a
 //! member counts as silent only if this leader has also been calling it for the whole time.

@@ -1,10 +1,13 @@
+//! Tests the transport against an echo server on the loopback address. That server is node 1 unless a test says
+//! otherwise.
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_tests::authority::Authority;
 
 use super::*;
 
-/// Answers each frame with itself. Refuses the frame `no`.
+/// Answers each frame with itself, except for the one that opens a stream. Refuses the frame `no`.
 #[derive(Debug)]
 struct Echo;
 
@@ -71,13 +74,15 @@ fn text(answer: &[u8]) -> &str {
 #[tokio::test]
 async fn connections_have_the_bytes_of_release_386b63d() {
     let server = Server::start("127.0.0.1:0");
+    // The bytes that are sent, and the expected answer. A connection begins with `QRTPEER\x01` and its purpose: 1 for
+    // calls, 2 for a stream. A frame has a length of 4 bytes, a kind (0 data, 1 refused, 2 alive) and a payload.
     let exchanges: [(&[u8], &[u8]); 2] = [
-        // A sign of life, a call, and a call that is refused.
+        // A sign of life, the call `a`, and the call `no`. The answers are `a` and the refusal `not today`.
         (
             b"QRTPEER\x01\x01\0\0\0\0\x02\x01\0\0\0\0a\x02\0\0\0\0no",
             b"\x01\0\0\0\0a\x09\0\0\0\x01not today",
         ),
-        // A stream with one item.
+        // A stream that opens with `a`, and has the item `b`. An empty frame accepts it, and then `b` comes back.
         (b"QRTPEER\x01\x02\x01\0\0\0\0a\x01\0\0\0\0b", b"\0\0\0\0\0\x01\0\0\0\0b"),
     ];
     for (sent, expected) in exchanges {
@@ -118,7 +123,7 @@ async fn refused_calls_and_streams_tell_the_reason() {
     assert!(error.to_string().ends_with("not today"), "{error}");
 }
 
-/// Returns the certificate of a node.
+/// Returns the TLS settings of a node, with a new certificate from `authority`.
 fn certificate(authority: &Authority, node: NodeId) -> Option<watch::Receiver<Tls>> {
     let issued = authority.issue(&["node", &tls::node_name(node)]);
     Some(watch::channel(tls::tls_test::tls(authority, &issued)).1)
@@ -127,9 +132,11 @@ fn certificate(authority: &Authority, node: NodeId) -> Option<watch::Receiver<Tl
 #[tokio::test]
 async fn streams_are_answered_in_order_and_end_with_their_input() {
     let authority = Authority::new();
-    for [caller, node] in [[None, None], [2, 1].map(|node| certificate(&authority, node))] {
-        let transport = TcpTransport::new(Driver::node().unwrap(), caller);
-        let server = Server::start_with("127.0.0.1:0", node);
+    // First without TLS. Then the caller has the certificate of node 2, and the server that of node 1.
+    for [caller_tls, server_tls] in [[None, None], [2, 1].map(|node| certificate(&authority, node))]
+    {
+        let transport = TcpTransport::new(Driver::node().unwrap(), caller_tls);
+        let server = Server::start_with("127.0.0.1:0", server_tls);
         // The frames do not fit into the socket buffers, so both sides must send and receive at the
         // same time.
         let frames = (0..64_u8).map(|n| Bytes::from(vec![n; 1 << 20]));
@@ -155,6 +162,7 @@ async fn idle_stream_ends_with_its_peer() {
 async fn nodes_with_tls_refuse_others() {
     let authority = Authority::new();
     let server = Server::start_with("127.0.0.1:0", certificate(&authority, 1));
+    // Calls the server with the certificate `tls`, and expects it to be `node`. 0 accepts any node.
     let call = async |tls, node| {
         let transport = TcpTransport::new(Driver::node().unwrap(), tls);
         let member = Member { raft: server.address.clone(), ..Member::default() };
@@ -164,7 +172,9 @@ async fn nodes_with_tls_refuse_others() {
     assert!(call(own.clone(), 1).await.is_ok());
     // A node that joins does not know who answers.
     assert!(call(own.clone(), 0).await.is_ok());
+    // The server is not the expected node.
     assert!(call(own, 3).await.is_err());
+    // The caller has no certificate, one of a different authority, or that of an operator.
     assert!(call(None, 1).await.is_err());
     assert!(call(certificate(&Authority::new(), 2), 1).await.is_err());
     let operator = tls::tls_test::tls(&authority, &authority.issue(&["node-2.admin"]));
@@ -178,10 +188,12 @@ async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
         Some(watch::channel(tls::tls_test::tls(&authority, &authority.issue(names))).1)
     };
     let transport = TcpTransport::new(Driver::node().unwrap(), certificate(&["node", "seat-1"]));
+    // The names in the server's certificate, and the ids for which it is valid. Seat 2 has the ids 2, 1002 and so on.
     let cases: [(&[&str], &[NodeId]); 3] = [
         (&["node", "seat-2"], &[2, 1002]),
-        // The name of a host gives no rights.
+        // Only the last name of a seat counts. An earlier one is the name of a host.
         (&["node", "seat-3", "seat-2"], &[2, 1002]),
+        // In the certificate of a single node, it is always the name of a host.
         (&["node", "seat-2", "node-3"], &[3]),
     ];
     for (names, valid) in cases {
@@ -192,6 +204,7 @@ async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
             assert_eq!(answer.is_ok(), valid.contains(&node), "{names:?}, node {node}: {answer:?}");
         }
     }
+    // The server applies the same rule to the id that a caller claims.
     let caller = Caller::Seat { seat: 2, remote: ([127, 0, 0, 1], 1).into() };
     assert_eq!(
         [2, 3002, 3, 1003].map(|node| caller.check(node).is_ok()),
@@ -214,6 +227,7 @@ async fn long_work_shows_signs_of_life() {
 #[tokio::test(start_paused = true)]
 async fn silent_connections_time_out() {
     let (mut near, mut far) = tokio::io::duplex(1 << 10);
+    // Only two of the five bytes of a frame's header.
     near.write_all(&[200, 0]).await.unwrap();
     let error = receive(&mut far, SILENCE_MAX).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
@@ -236,6 +250,7 @@ async fn accepting_is_retried_slowly_without_file_descriptors() {
         }
     };
     assert!(timeout(Duration::from_secs(10), accepting).await.is_err());
+    // `ACCEPT_PAUSE` allows about ten tries per second.
     let tries = tries.into_inner();
     assert!((50..=101).contains(&tries), "{tries} tries in 10 s");
 }

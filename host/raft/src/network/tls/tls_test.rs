@@ -1,15 +1,18 @@
+//! Tests handshakes and the names in certificates. Each test creates its own certificate authorities.
+
 use quorate_tests::authority::{Authority, Issued};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 use super::*;
 
+/// Returns a side that shows the certificate `own`, and trusts only the authority `trusted`.
 pub(in super::super) fn tls(trusted: &Authority, own: &Issued) -> Tls {
     let (authorities, certificates, key) = trusted.with(own);
     Tls::new(authorities, certificates, key).unwrap()
 }
 
-/// Connects to node 1. Returns the error of the node, and that of the caller.
+/// Lets `caller` connect to `node`, which it expects to be node 1. Returns the errors of the node and of the caller.
 async fn refusals(node: &Tls, caller: &Tls) -> (String, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -28,6 +28,8 @@ class _Connection(_typing.NamedTuple):
 def _loop_local(link: _Link, name: str, create: abc.Callable[[], object]) -> Any:
     """Returns the running event loop's value for `name`, and creates it at the first use.
 
+    The values are kept in `link`, the client's state for one cluster.
+
     Queues and connections work only in the event loop and the process that have created them.
     """
     key = (asyncio.get_running_loop(), f"{os.getpid()} {name}")
@@ -49,12 +51,14 @@ class _AsyncConnectionPool:
 
     def __init__(self) -> None:
         self.idle: list[_Connection] = []
+        #: Closes the idle connections when the event loop ends. See `_close_when_finalized`.
         self._closer: abc.AsyncGenerator[None, None] | None = None
 
     async def take(self, request: _HttpRequest, url: urllib.parse.SplitResult) -> _Connection:
         """Returns an idle connection that still works, or else a new one."""
         if self._closer is None:
             self._closer = _close_when_finalized(self.idle)
+            # Run the generator up to its `yield`, where it stays suspended.
             await self._closer.__anext__()
         while self.idle:
             connection = self.idle.pop()
@@ -67,7 +71,8 @@ class _AsyncConnectionPool:
 async def _close_when_finalized(idle: list[_Connection]) -> abc.AsyncGenerator[None, None]:
     """Closes the connections when the event loop ends, or when the pool is garbage collected.
 
-    asyncio has no hook for the end of a loop, but it then closes every suspended generator.
+    asyncio has no hook for the end of a loop. But when a loop ends, asyncio closes every suspended
+    generator, and that runs the `finally` below.
     """
     try:
         yield
@@ -104,6 +109,7 @@ class _AsyncResponse:
         self._reader = connection.reader
         #: `None` once the connection is closed, or back in the pool.
         self._connection: _Connection | None = connection
+        #: The list of the pool to which the connection returns.
         self._idle = idle
         self._is_reusable = False
         #: Bytes of the body that are not read yet. `None` if the head states no length.
@@ -125,6 +131,7 @@ class _AsyncResponse:
             with _parsing_http():
                 head = await connection.reader.readuntil(b"\r\n\r\n")
                 response._parse_head(head.decode("latin-1"))
+            # Nothing has failed, so cancel the `close`.
             on_error.pop_all()
         request.note_response(response.status, response.headers.get)
         return response
@@ -144,7 +151,7 @@ class _AsyncResponse:
         self._is_reusable = version == "HTTP/1.1" and not will_close
 
     async def chunk(self) -> bytes:
-        """Returns the next part of the body, or nothing at its end."""
+        """Returns the next part of the body. At its end, returns `b""` and frees the connection."""
         with _parsing_http():
             if self._bytes_left is not None:
                 chunk = await self._reader.readexactly(self._bytes_left)
@@ -166,7 +173,8 @@ class _AsyncResponse:
         with_line_break = await self._reader.readexactly(size + len(b"\r\n"))
         chunk, _, rest = with_line_break.rpartition(b"\r\n")
         if rest:
-            # Trailers follow the last chunk. They stay unread, and would spoil the next response.
+            # The last chunk may be followed by trailers, which are further headers, instead of the
+            # line break. They stay unread, and would be taken for the start of the next response.
             self._is_reusable = False
         return chunk[:size]
 

@@ -3,6 +3,9 @@
 # All decisions are in `call.py`, `link.py` and `live.py`. This file only sends, reads and sleeps for
 # them, as `blocking_io.py` does for the blocking client. Commands and queries are sent by
 # `batching.py`.
+#
+# A *request* is a message from the module to a client's session. A *link* is the client's state for
+# one cluster: the addresses of the nodes, and the session.
 
 from __future__ import annotations
 
@@ -46,6 +49,7 @@ async def _async_repeat(
 
 
 async def _async_attempt_singly(call: _Call) -> _Reply:
+    """Makes one attempt in an HTTP request of its own, and not in a batch."""
     async with asyncio.timeout(call.time_limit):
         response = await _AsyncResponse.send(call.single_request())
         return _Reply(response.status, await response.body())
@@ -81,8 +85,10 @@ class _AsyncEvents(Generic[_Result]):
         return self
 
     async def __anext__(self) -> _Result:
+        # A broken or silent connection only ends the iteration. The caller opens the next stream.
         with contextlib.suppress(*_CONNECTION_ERRORS):
             while not self._link.is_closed:
+                # Return a value of the last chunk. If none is left, read the next chunk.
                 with contextlib.suppress(_builtins.StopIteration):
                     return next(self._values)
                 async with asyncio.timeout(SILENCE_MAX):
@@ -98,9 +104,13 @@ async def _async_session_requests(
 ) -> abc.AsyncGenerator[Any, None]:
     """Returns the module's requests to the link's session, through one stream after another.
 
-    `command` is sent once the first stream is open. With `closes_at_end`, the session ends with the
-    loop.
+    Each request is acknowledged when the program asks for the next one. If a stream breaks, a new
+    stream at the next node continues after the last request.
+
+    `command`, unless it is `None`, is sent once the first stream is open. With `closes_at_end`, the
+    session is closed when the program leaves its loop over the requests.
     """
+    # A worker for jobs continues where its last loop has ended. For other programs, this is empty.
     last_event_id = link.worker_position
     try:
         while not link.is_closed:
@@ -110,6 +120,7 @@ async def _async_session_requests(
                 link.disconnect = response.close
                 link.connected(response.headers["quorate-session"])
                 if command is not None and not link.is_closed:
+                    # The path is empty, because `command` includes its name.
                     await _batched_exchange(link.command_call("", command, None))
                     command = None
                 async for event in _AsyncEvents(link, response, _EventParser(_read_session_event)):
@@ -117,8 +128,9 @@ async def _async_session_requests(
                     has_brought_event = True
                     yield event.request
                     if not await _async_acknowledge(call, last_event_id):
-                        # The next stream begins after this event, which acknowledges it too.
+                        # Open a new stream. Its `Last-Event-ID` acknowledges this event instead.
                         break
+            # The stream has ended. Continue at the next node.
             link.node = call.node + 1
             if not has_brought_event and not link.is_closed:
                 await asyncio.sleep(_RECONNECT_BACKOFF)
@@ -165,7 +177,7 @@ async def _async_live_results(query: _LiveQuery) -> abc.AsyncGenerator[Any, None
 
 
 class _AsyncLive(Generic[_Result]):
-    """The answers of a live query. After a refusal or a `timeout`, another loop can continue."""
+    """The answers of a live query. After a refusal or a `timeout`, a new `async for` continues."""
 
     def __init__(self, results: abc.AsyncGenerator[_Result, None]) -> None:
         self._results = results

@@ -2,7 +2,9 @@
 # call waits for a timer. `sequences.py` explains the numbers of commands.
 #
 # A call stays in its queue from its beginning to its outcome. Each of its attempts is *ready* until a
-# batch takes it, and then *in flight* until it has a reply. An ordered command names the nearest
+# batch takes it, and then *in flight* until it has a reply.
+#
+# If the client keeps its commands in order, they are *ordered*. Each one then names the nearest
 # earlier command that is still in the queue, and the cluster runs it only after that one. So it can be
 # sent without waiting for the earlier response.
 #
@@ -35,10 +37,11 @@ from .streams import SILENCE_MAX
 
 #: With this many open requests, further calls wait until one ends, or until they fill a batch.
 _OPEN_REQUESTS_MAX = 4
-#: Limit even for full batches of ordered commands. More would overtake each other, and be repeated.
+#: For ordered commands, not even a full batch is sent beyond this many open requests. More requests
+#: would overtake each other, and have to be repeated.
 _ORDERED_REQUESTS_MAX = 8
 _BATCH_CALLS_MAX = 128
-#: Limit for the paths, keys and bodies of a batch. The request stays below the limit for a user.
+#: Limit for the paths, keys and bodies of a batch. By default, nodes take 64 KiB from a signed-in user.
 _BATCH_BYTES_MAX = 48_000
 #: Only this many of the oldest calls are sent. Further calls wait in the client.
 _SENT_CALLS_MAX = 1024
@@ -78,19 +81,26 @@ class _CallAttempt:
 
 
 class _Batch:
-    """The attempts that share one request. A single call without a number goes to its own path."""
+    """The attempts that share one request.
+
+    If there is only one, and it is not numbered, it goes *singly* to its own path, such as
+    `/v1/call/set`.
+    """
 
     def __init__(
         self, queue: _CallQueue, first: _Call, after: int | None, *, is_shared: bool
     ) -> None:
+        #: The node that gets the request: the value of `_Link.node` when the batch was begun.
         self.node = first.link.node
         self.token = first.token
-        #: The number of the command before the first call, or 0. `None` if no call is numbered.
+        #: The number of the command before the first call, or 0 if there is none. `None` if no call
+        #: is numbered.
         self.after = after
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []
         #: False for a call that must be sent singly.
         self._is_shared = is_shared
+        #: Total length of the calls' paths, keys and bodies.
         self._size = 0
         self._queue = queue
         self._link = first.link
@@ -143,7 +153,8 @@ class _Batch:
         self._queue.release(self)
 
     def _restart_overdue_timer(self, *, extra_time: float = 0.0) -> None:
-        # With a single URL, a repeat helps only behind a load balancer. So each repeat waits longer.
+        # With several URLs, the next attempt goes to another node, so the wait stays short. With one
+        # URL, it may reach the same slow node. So each earlier timeout (a silence) adds to the wait.
         silences = 0 if len(self._link.urls) > 1 else self.attempts[0].call.silences
         seconds = self._link.patience(silences) + extra_time
         if self._overdue_timer is not None:
@@ -156,6 +167,7 @@ class _Batch:
         self._close()
 
     def _deliver(self, attempt: _CallAttempt, reply: _Reply) -> None:
+        """Passes a reply to its call, unless the call no longer waits for this request."""
         if attempt.call.number not in self._unanswered:
             return
         self._unanswered.remove(attempt.call.number)
@@ -164,7 +176,8 @@ class _Batch:
         if not attempt.reply.done():
             attempt.finish(reply)
         elif reply.status not in _RETRIED_STATUSES:
-            # The batch was overdue, but this reply is final, so it still ends the call.
+            # The attempt has failed already, because the batch was overdue. But a further attempt would
+            # get the same reply, so this one ends the call.
             self._queue.take_late_outcome(attempt.call, reply)
 
     async def _run(self, request: _HttpRequest) -> None:
@@ -202,6 +215,7 @@ class _Batch:
             if self._unanswered:
                 self._restart_overdue_timer()
         if self._unanswered:
+            # A different content type shows that a proxy has answered, and not a node.
             is_of_node = response.headers.get("content-type") == "application/x-ndjson"
             raise _missing_result_error(request, is_of_node=is_of_node)
 
@@ -214,7 +228,7 @@ class _CallQueue:
         self._is_ordered = is_ordered
         #: The current attempt of each call. A call has none during a backoff.
         self._attempts: dict[int, _CallAttempt] = {}
-        #: All batches that have carried each call.
+        #: All batches that have carried each call. Overdue ones may still be running.
         self._batches: dict[int, list[_Batch]] = {}
         #: The outcomes that overdue batches have brought.
         self._late_outcomes: dict[int, _Reply] = {}
@@ -294,13 +308,16 @@ class _CallQueue:
     def _flush(self) -> None:
         """Packs the ready attempts into batches, and sends these.
 
-        If the last batch could take more calls and too many are open, it is dropped. Its attempts
-        stay ready, and the next flush packs them again.
+        The loop goes through the pending calls, oldest first. Each one is in flight, between two
+        attempts, or ready. Ordered commands stop at the first one that cannot be sent now.
+
+        Each batch is sent as soon as the next call does not fit. The last one is sent only if few
+        requests are open, or if it is full. Otherwise its attempts stay ready for the next flush.
         """
         self._is_flush_scheduled = False
         # The batch to which calls are being added.
         filling: _Batch | None = None
-        # The nearest earlier call that is in a batch.
+        # The batch and the number of the nearest earlier call that is in a batch.
         earlier_batch: _Batch | None = None
         earlier_number = 0
         # All calls of a flush go to the same node, so this is looked up only once.
@@ -311,7 +328,7 @@ class _CallQueue:
                 return
             attempt = self._attempts.get(number)
             if attempt is not None and attempt.batch is not None:
-                # The ordered commands of a batch follow each other without a gap, so it ends here.
+                # The call is in flight. A batch of ordered commands cannot skip it, so `filling` ends.
                 if self._is_ordered and filling is not None:
                     self._start(filling)
                     filling = None
@@ -324,11 +341,13 @@ class _CallQueue:
                     break
                 continue
 
+            # The call is ready.
             call.node = call.link.node
             if takes_batches is None:
                 takes_batches = call.link.takes_batches(call.url)
             is_numbered = _is_numbered(call, node_takes_batches=takes_batches)
             if self._is_ordered and earlier_batch is not None:
+                # Only numbers let the cluster keep the order. Without them, wait for the earlier reply.
                 may_follow = is_numbered and earlier_batch.can_precede(call)
                 if not may_follow:
                     break
@@ -345,7 +364,10 @@ class _CallQueue:
     def _pack(
         self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, is_shared: bool
     ) -> _Batch:
-        """Adds an attempt to `filling`, or else sends that batch and begins a new one."""
+        """Adds an attempt to `filling`, or else sends that batch and begins a new one.
+
+        Returns the batch that has the attempt. `after` and `is_shared` are as in `_Batch`.
+        """
         call = attempt.call
         size = len(call.path) + len(call.key) + len(call.body)
         if filling is not None:

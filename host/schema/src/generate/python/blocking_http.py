@@ -25,7 +25,8 @@ from .link import _IDLE_CONNECTIONS_MAX, _Link
 def _process_local(link: _Link, name: str, create: abc.Callable[[], object]) -> Any:
     """Returns this process's value for `name`, and creates it at the first use.
 
-    After a fork, the child must share no sequence and no connection with its parent.
+    The values are kept in `link`, the client's state for one cluster. After a fork, the child must
+    share neither connections nor the numbering of commands with its parent.
     """
     key = (os.getpid(), name)
     if key in link.local:
@@ -43,6 +44,7 @@ def _post(call: _Call, request: _HttpRequest) -> _Reply:
         call.retry_after = response.headers["retry-after"]
         body = response.read()
     if response.status == 200:
+        # The link adapts its time limits to slow answers.
         call.link.answered_after(time.monotonic() - began)
     return _Reply(response.status, body)
 

@@ -2,6 +2,9 @@
 #
 # All decisions are in `call.py`, `link.py` and `live.py`. This file only sends, reads and sleeps for
 # them. `async_io.py` does the same with asyncio.
+#
+# A *request* is a message from the module to a client's session. A *link* is the client's state for
+# one cluster: the addresses of the nodes, and the session.
 
 from __future__ import annotations
 
@@ -64,11 +67,16 @@ def _exchange(call: _Call) -> bytes:
 
 
 def _attempt_singly(call: _Call) -> _Reply:
+    """Makes one attempt at the call's own path, and not in a batch."""
     return _post(call, call.single_request())
 
 
 def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
-    """Only a batch can carry the number of a command. So the command is sent as a batch of one."""
+    """Makes one attempt at a command.
+
+    The cluster recognises a repeat by the command's number in `sequence`. Only a batch can carry that
+    number, so the command is sent as a batch of one.
+    """
     if not _is_numbered(call, node_takes_batches=call.link.takes_batches(call.url)):
         return _attempt_singly(call)
     request = _batch_request([call], sequence=sequence)
@@ -76,6 +84,7 @@ def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
     if reply.status != 200:
         _check_batch_refusal(request, reply.status, call_count=1)
         return reply
+    # The part after the last newline is empty, or a line that was cut off.
     complete_lines = reply.body.split(b"\n")[:-1]
     result = next(_batch_results(complete_lines), None)
     if result is None:
@@ -85,26 +94,28 @@ def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
 
 
 def _attempt_stream(call: _Call) -> _Reply:
+    """Makes one attempt to open a stream. If it succeeds, the reply has the unread response."""
+    # A patient call has no other node to try, so it waits longer for this one.
     time_limit = SILENCE_MAX if call.is_patient else call.time_limit
     response = _open_with_urllib(call.single_request(), time_limit)
     if response.status >= 300:
         with response:
             return _Reply(response.status, response.read())
-    # The time limit would also hold for each later read, and urllib has no public way to change it.
+    # Later reads may wait longer than the opening. urllib has no public way to change its time limit.
     cast("Any", response.fp).raw._sock.settimeout(SILENCE_MAX)
     return _Reply(response.status, b"", stream=response)
 
 
 @contextlib.contextmanager
 def _open_stream(call: _Call) -> abc.Iterator[http.client.HTTPResponse]:
-    """Opens a stream at any node, and lets other threads break it through the link."""
+    """Opens a stream at any node. Another thread can break the stream with `link.disconnect`."""
     response: http.client.HTTPResponse = _repeat(call, _attempt_stream).stream
     with (
         response,
         # Shutting down this copy of the socket wakes a thread that reads the response.
-        socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as twin,
+        socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as socket_copy,
     ):
-        call.link.disconnect = functools.partial(twin.shutdown, socket.SHUT_RDWR)
+        call.link.disconnect = functools.partial(socket_copy.shutdown, socket.SHUT_RDWR)
         yield response
 
 
@@ -128,8 +139,8 @@ def _session_requests(
 ) -> abc.Generator[Any, None, None]:
     """Returns the module's requests to the link's session, through one stream after another.
 
-    `command` is sent once the first stream is open. With `closes_at_end`, the session ends with the
-    loop.
+    Each request is acknowledged when the program asks for the next one. `command`, unless it is
+    `None`, is sent once the first stream is open. With `closes_at_end`, the session ends with the loop.
     """
     last_event_id = ""
     try:
@@ -139,6 +150,7 @@ def _session_requests(
             with _open_stream(call) as response:
                 link.connected(response.headers["Quorate-Session"])
                 if command is not None and not link.is_closed:
+                    # The path is empty, because `command` includes its name.
                     _exchange(link.command_call("", command, None))
                     command = None
                 for event in _read_events(link, response, _EventParser(_read_session_event)):
@@ -150,6 +162,7 @@ def _session_requests(
                     except QuorateError:
                         # The next stream begins after this event, which acknowledges it too.
                         break
+            # The stream has ended. Continue at the next node, after a backoff if it brought nothing.
             link.node = call.node + 1
             if not has_brought_event and not link.is_closed:
                 time.sleep(_RECONNECT_BACKOFF)
@@ -163,7 +176,10 @@ def _session_requests(
 
 
 def _live_results(query: _LiveQuery) -> abc.Generator[Any, None, None]:
-    """Returns answers and errors. An error is returned, because raising it would end the generator."""
+    """Yields the answers of a live query, through one stream after another.
+
+    Errors are yielded too, because raising one would end the generator. `_Live` raises them.
+    """
     link = query.link
     while not link.is_closed:
         try:
@@ -200,7 +216,7 @@ class _Requests(Generic[_Request]):
 
 
 class _Live(_Requests[_Result]):
-    """The answers of a live query. After a refusal or a `timeout`, another loop can continue."""
+    """The answers of a live query. After it has raised an error, a new `for` loop can continue."""
 
     def __next__(self) -> _Result:
         result = super().__next__()

@@ -7,6 +7,12 @@
 #
 # A call also tracks whether its command may have been applied. It begins with `applied = "no"`. That
 # becomes "unknown" with the first attempt that may have taken effect, and never changes back.
+#
+# The cluster recognises a repeated command by its idempotency key, or by a *number* that the client
+# gives it. Only a *batch*, a request with a list of calls, can carry numbers (`sequences.py`).
+#
+# The `link` of a call is the client's state for one cluster. The *token function* is a callback of
+# the program that returns the login token of its user.
 
 from __future__ import annotations
 
@@ -35,13 +41,14 @@ _LIVE_PATH = "/v1/live"
 _BATCH_PATH = "/v1/calls"
 #: No node takes a larger body. On a slow network, the node's refusal would come too late.
 _BODY_BYTES_MAX = 4 << 20
-#: Time after which a client tries the next node, in seconds. An election takes as long.
+#: Shortest wait for a silent node before the next one is tried, in seconds. An election takes as long.
 _PATIENCE = 2.0
 #: The backoff doubles with each failed node, between these two numbers of seconds.
 _BACKOFF_MIN = 0.01
 _BACKOFF_MAX = 0.5
 #: Bytes that a slow network sends in a second.
 _SLOW_UPLOAD_RATE = 50_000
+#: Matches a character that HTTP does not allow in a header.
 _NOT_IN_HEADERS = _re.compile("[^\t -\xff]")
 
 
@@ -78,7 +85,7 @@ class _HttpRequest:
                 raise ValueError(f"the header {name} has a character that HTTP does not allow")
 
     def note_response(self, status: int, header: abc.Callable[[str], str | None]) -> None:
-        """Learns from a successful response to commands whether the cluster takes numbers."""
+        """Learns from a successful response whether numbers suffice to identify commands."""
         if not self._has_commands or status >= 300:
             return
         if header("quorate-sequences") is None:
@@ -86,7 +93,8 @@ class _HttpRequest:
         elif self.is_batch:
             self.link.has_sequences = True
         elif self.link.has_sequences is False:
-            # The cluster takes numbers, but a proxy may still lack the path for batches.
+            # The cluster takes numbers now, but a proxy may still refuse batches. So the answer is
+            # unknown until a batch succeeds.
             self.link.has_sequences = None
 
 
@@ -96,7 +104,7 @@ class _Call:
     is_command = False
     #: Empty unless this is a command with an idempotency key.
     key = ""
-    #: Number of the call in its sequence.
+    #: Number of the call among those of its client (`sequences.py`). 0 until it has one.
     number = 0
     applied = "no"
     #: False for a call that has only one attempt.
@@ -108,7 +116,7 @@ class _Call:
     _attempts = 0
     #: Start of the current attempt, on the wall clock.
     _attempt_began = 0.0
-    #: The message for a timeout.
+    #: Why the last attempt has failed. This is the message if the call times out.
     _last_reason = ""
     _backoff = _BACKOFF_MIN
     #: The URLs whose TLS has failed.
@@ -119,12 +127,14 @@ class _Call:
         self.path = path
         self.body = b"" if content is ABSENT else json.dumps(content).encode()
         self.headers = headers
+        #: The node that is asked next. This number only grows, and `url` wraps it around.
         self.node = link.node
         self.deadline = time.monotonic() + link.timeout
         #: The monotonic clock stands still while a machine is suspended, so both clocks count.
         self._wall_deadline = time.time() + link.timeout
-        #: True if each node gets the longest time to answer. A single URL leaves no other node to
-        #: try. But it may be a load balancer, and a worker has only seconds to continue its session.
+        #: True if each node gets the longest time to answer, because a single URL leaves no other node
+        #: to try. A worker is the exception: the URL may be a load balancer, and the worker has only
+        #: seconds to continue its session.
         self.is_patient = len(link.urls) == 1 and not link.is_worker
 
         has_token_function = _builtins.callable(link.token)
@@ -140,7 +150,7 @@ class _Call:
 
     @property
     def time_left(self) -> float:
-        """The longest time that one step of an attempt may take, in seconds."""
+        """Seconds until the deadline, but no more than a connection may be silent."""
         until_deadline = max(self.deadline - time.monotonic(), 0.001)
         return min(until_deadline, SILENCE_MAX)
 
@@ -186,17 +196,17 @@ class _Call:
             raise QuorateError("no-token", message, self.applied) from error
 
     def authorize(self, token: object) -> None:
-        """Takes the result of the token function."""
+        """Takes the result of the token function. Raises if a command would change its user."""
         if token is None:
-            # A visitor needs a token too, because `quorate dev` treats a request without one as
-            # a client's.
+            # Nobody is signed in. Such a visitor needs a token too, because `quorate dev` treats a
+            # request without a token as that of a trusted client.
             token = "visitor"
         if not isinstance(token, str) or not token or _NOT_IN_HEADERS.search(token.strip()):
             raise QuorateError("no-token", "the token function returned no token", self.applied)
         if self.is_command and self.token:
-            # The second attempt has begun, if the token was refused at the first.
-            is_first_attempt = self._attempts == 2
-            if not _may_replace(self.token, token, is_first_attempt=is_first_attempt):
+            # A node has refused the command's token, and `begin_attempt` has counted the next attempt.
+            refused_attempt = self._attempts - 1
+            if not _may_replace(self.token, token, is_first_attempt=refused_attempt == 1):
                 message = "the user who made this command is no longer signed in"
                 raise QuorateError("other-user", message, self.applied)
         self.token = token
@@ -206,9 +216,8 @@ class _Call:
     def refused(self, reply: _Reply) -> float:
         """Takes a response that is not a success. Raises, or returns the backoff in seconds."""
         status = reply.status
-        if time.time() - self._attempt_began > _PATIENCE + self._upload_time:
-            # A late refusal may be for a repeat by a proxy. The cluster may have accepted the
-            # first try.
+        if self._may_have_been_sent_twice():
+            # The cluster may have accepted the first copy, and refused only the second.
             self.applied = "unknown"
         if status == 401 and self._may_renew_token:
             self._may_renew_token = False
@@ -219,15 +228,11 @@ class _Call:
         refusal = _read_refusal(status, reply.body)
         if not refusal.had_no_effect:
             self.applied = "unknown"
-        # After 429 for a live query, the node may just not have noticed that the last stream is
-        # closed.
-        is_node_unavailable = status in (502, 503, 504) or (
-            status == 429 and self.path == _LIVE_PATH
-        )
-        # Commands that free disk space must not wait behind a command that needs space.
-        if is_node_unavailable and refusal.slug != "disk-full":
+        # `disk-full` ends the call. Its repeats would hold up later commands, which may free space.
+        if self._is_node_unavailable(status) and refusal.slug != "disk-full":
             return self._retry_at_next_node(refusal.message)
         if refusal.slug == "out-of-order":
+            # The command has overtaken an earlier one. The node is not at fault.
             return self._retry(refusal.message)
 
         error = QuorateError(refusal.slug, refusal.message, self.applied)
@@ -241,7 +246,17 @@ class _Call:
                 return error.retry_after
         raise error
 
+    def _may_have_been_sent_twice(self) -> bool:
+        """Tells if the attempt has taken so long that a proxy may have repeated its request."""
+        return time.time() - self._attempt_began > _PATIENCE + self._upload_time
+
+    def _is_node_unavailable(self, status: int) -> bool:
+        # A node limits the live streams of a user, and may still count one that the client has closed.
+        has_too_many_streams = status == 429 and self.path == _LIVE_PATH
+        return status in (502, 503, 504) or has_too_many_streams
+
     def _rate_limit_time(self) -> float:
+        """Returns the seconds that `Retry-After` asks for, and at least one."""
         if self.retry_after is None or not self.retry_after.isdecimal():
             return 1.0
         return max(float(self.retry_after), 1.0)
@@ -265,7 +280,7 @@ class _Call:
         reason = f"{self.url} does not answer: {str(cause) or repr(cause)}"
         backoff = self._retry_at_next_node(reason)
         if isinstance(cause, (_OverdueError, _builtins.TimeoutError)):
-            # After a silence, the call has waited long enough.
+            # The call has already waited for this node, so it needs no backoff.
             self.silences += 1
             return 0.0
         return backoff

@@ -4,7 +4,14 @@
 #
 # - `path` is "/NAME" for a named command or query. It is empty if `content` is the whole payload.
 # - `content` has the arguments, or is `ABSENT` if the function has none.
-# - `returns` names the variant of the response or answer that holds the result, if there is one.
+# - `returns` says how to unwrap the result: with "value", the JSON `{"value": 7}` gives 7. With `None`,
+#   the result is the whole JSON.
+# - `key` is the idempotency key of a command, if the program has chosen one.
+#
+# A service is one cluster, or is split into several, its *partitions*. A client has a *link* to each:
+# the addresses of its nodes, and a session. `link.fork` returns a link to the same nodes for a new
+# session. The *place* of a link names its partition, such as "2 of 4". It is empty if the client was
+# not told of partitions.
 
 from __future__ import annotations
 
@@ -58,9 +65,9 @@ class _Client:
         """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
         For a service with partitions, `partitions` has them instead, in the order of the partitions.
 
-        `token` is that of the client, or a function that returns the current token of a user,
-        or `None` for a visitor. With `ordered=False`, concurrent commands may take effect in
-        a different order from that of their calls.
+        `token` is the client's secret, or a function that returns the current login token of a user.
+        That function returns `None` for a visitor, who has not signed in. With `ordered=False`,
+        concurrent commands may take effect in a different order from that of their calls.
 
         `timeout` is the time limit for a call and its retries, in seconds. For nodes with their
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
@@ -84,12 +91,13 @@ class _Client:
         The session begins with `requests()`, and the commands of this client then belong to it.
         `capabilities` tell the module what the client can do.
         """
-        return self._with_link(self._only().fork(capabilities or {}))
+        return self._with_link(self._session_link().fork(capabilities or {}))
 
     def _partition(self, number: int) -> Self:
         """Returns a client for one partition, with the connections of this client."""
         count = len(self._links)
         first_place = self._links[0].place
+        # A single link with a place such as "2 of 4" comes from an earlier call of this method.
         is_whole_service = count > 1 or first_place in ("", _ONLY_PARTITION)
         if not is_whole_service:
             raise ValueError("this client has only one partition: use that of the whole service")
@@ -104,7 +112,7 @@ class _Client:
         client._links = [link]
         return client
 
-    def _only(self) -> _Link:
+    def _session_link(self) -> _Link:
         """Returns the link for a session. Raises if there are several partitions to choose from."""
         if len(self._links) > 1:
             raise _partition_needed("a session has no key", self._links)
@@ -143,7 +151,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
         A request is acknowledged when the next one is asked for. Lost connections are replaced.
         After the loop, the session lasts until it is closed or the client is gone.
         """
-        link = self._only()
+        link = self._session_link()
         link.begin_loop()
         return _Requests(link, _session_requests(link, command, closes_at_end=False))
 
@@ -168,6 +176,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
     def _work(
         self, name: str, handler: abc.Callable[..., object], concurrency: int, *, has_result: bool
     ) -> None:
+        """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
         _JobWorker(self._links, name, concurrency, has_result=has_result).run_in_threads(handler)
 
 
@@ -205,7 +214,7 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         Cancelling the wait for a request closes the session. After the loop, the session lasts
         until it is closed or the client is gone.
         """
-        link = self._only()
+        link = self._session_link()
         link.begin_loop()
         return _async_session_requests(link, command, closes_at_end=False)
 
@@ -229,4 +238,5 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
     async def _work(
         self, name: str, handler: abc.Callable[..., Any], concurrency: int, *, has_result: bool
     ) -> None:
+        """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
         await _JobWorker(self._links, name, concurrency, has_result=has_result).run(handler)

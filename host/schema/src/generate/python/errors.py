@@ -13,6 +13,7 @@ from typing import Any, cast
 
 from .shapes import _SHAPES, _decode
 
+#: Is appended to a message if the client may be out of date.
 ADVICE = "; if the module has changed, run `quorate generate` again"
 _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
 #: The `type` of a node's problem is this prefix and a stable name.
@@ -66,7 +67,7 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
     if code not in _ERRORS:
         return QuorateError(slug, message, applied, code)
     named = _ERRORS[code](slug, message, applied, code)
-    # Old nodes send no fields.
+    # `_SHAPES` has the types of the error's fields. Old nodes send no fields.
     named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
     return cast("QuorateError", named)
 
@@ -79,25 +80,32 @@ class _Refusal(_typing.NamedTuple):
     message: str
     #: True if this attempt has certainly not run the command. Earlier attempts may have.
     had_no_effect: bool
+    #: False if the response comes from a proxy.
     is_of_node: bool
 
 
 def _read_refusal(status: int, body: bytes) -> _Refusal:
-    """Reads a response that is not a success. Raises if it is the outcome of the command."""
+    """Reads a response that is not a success.
+
+    If the response tells the final outcome of the command, raises it as a `QuorateError`.
+    """
     text = body.decode(errors="replace")
     problem = _parse_problem(text)
     if problem is None:
         is_too_large = status == 413
         slug = "too-large" if is_too_large else "http"
-        return _Refusal(slug, f"status {status}: {text}", is_too_large, is_of_node=False)
+        message = f"status {status}: {text}"
+        return _Refusal(slug, message, had_no_effect=is_too_large, is_of_node=False)
 
     error = _error_of(problem)
     # Only the module's own errors have a code.
     is_refused = error.type in _FINAL_REFUSALS or error.code is not None
     if error.applied == "yes" or (error.applied == "no" and is_refused):
         raise error
-    # A proxy may have sent the request before. Then a temporary refusal proves nothing.
+    # `applied` covers all attempts at the command, and `attempt` only this one.
     says_no_effect = error.applied == "no" or problem.get("attempt") == "not-applied"
+    # A proxy may repeat a request by itself. The node may then have run the first copy, and refused
+    # only the second. So a temporary refusal does not prove that the attempt had no effect.
     had_no_effect = says_no_effect and status not in _TEMPORARY_REFUSALS
     return _Refusal(error.type, str(error), had_no_effect, is_of_node=True)
 

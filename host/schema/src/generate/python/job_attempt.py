@@ -3,13 +3,15 @@
 # The module assigns a job with a request to the worker's session. The worker answers with *reports*,
 # which are commands. An attempt goes through these steps:
 #
-# 1. If the job is only an *offer*, the attempt confirms it. The module counts it only from then on.
-# 2. It waits for an earlier attempt at the same job, and for a free slot.
+# 1. If the module has only *offered* the job, the worker confirms that it takes it. An offer
+#    counts as an attempt only after this confirmation.
+# 2. It waits for an earlier attempt at the same job, and until the worker may run another handler.
 # 3. The handler runs.
 # 4. It reports the outcome, until the module takes a report.
 #
-# During steps 2 and 3, the attempt renews its lease. If the module says that the job is no longer
-# assigned to this session, the attempt is *lost*, and reports nothing more about the job.
+# A job is assigned for a limited time, its *lease*. During steps 2 and 3, the attempt renews the
+# lease. If the module says that the job is no longer assigned to this session, the attempt is
+# *lost*, and reports nothing more about the job.
 
 from __future__ import annotations
 
@@ -110,6 +112,7 @@ class _WorkerAttempt:
 
     async def _renew_lease(self) -> None:
         while not self.job.is_lost:
+            # The report "running" restarts the lease. Send it three times in each lease.
             await asyncio.sleep(self._request["lease-seconds"] / 3)
             await self._send({"outcome": "running"})
 
@@ -117,28 +120,31 @@ class _WorkerAttempt:
         """Runs the handler, and returns the report on its result. Returns `None` if it never ran."""
         worker = self._worker
         if self.job.attempt > 1:
-            # A worker that was blocked for a whole lease gets the job again, but its first result
-            # counts. So wait for that result, and then ask if the job is still open.
+            # If this worker was blocked for a whole lease, it may get a job again that it is still
+            # running. The result of the earlier attempt counts, so wait for it. If that result has
+            # ended the job, the module refuses the report "running", and this attempt is lost.
             await worker.wait_for_earlier_attempts(self)
             await self._send({"outcome": "running"})
         async with worker.slots:
             if self.job.is_lost:
                 return None
             if worker.is_stopping:
+                # An expired lease would count as a failed attempt, but closing the session does not.
                 worker.renew_until_stopped(asyncio.create_task(self._renew_lease()))
                 return None
             result = await worker.run_handler(self._request["payload"], self.job)
         return {"outcome": "done", "result": result}
 
     async def _report_outcome(self, report: dict[str, Any]) -> None:
-        """If the module refuses an outcome, it is asked only to store it, with `later`.
+        """Sends the outcome. If the module refuses it, sends it again with `later`.
 
-        If it refuses that too, a result is reported as a failure instead.
+        The module then only stores the outcome, and runs its own function for it later. If the module
+        refuses that too, a result is reported as a failure instead.
         """
         refusal = await self._send(report)
         if refusal is None:
             return
-        # A failure keeps its own error. A result gets the refusal as its error.
+        # If `report` has an "error" of its own, that overrides the refusal.
         second_refusal = await self._send({"error": refusal, **report, "later": True})
         if second_refusal is not None and report["outcome"] == "done":
             await self._report_outcome({"outcome": "failed", "error": second_refusal})

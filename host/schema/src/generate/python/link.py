@@ -1,7 +1,8 @@
 # The link to one cluster: the addresses of its nodes, what the client has learned about them, and a
 # session. This file does no input or output, so the blocking client and the one for asyncio share it.
 #
-# The session is in one of three states:
+# The module sends *requests* to a session. They arrive through a *stream* of server-sent events, and
+# the program reads them in a *loop*. The session is in one of three states:
 #
 # - *Unused*: no stream has been opened, and commands belong to no session.
 # - *Open*: the first stream has created the session. It outlasts any number of connections.
@@ -54,13 +55,15 @@ class _Link:
         self.token = token
         self.timeout = timeout
         self.tls = tls
+        #: True if concurrent commands must take effect in the order of their calls.
         self.is_ordered = True
-        #: Sequences, queues and idle connections. Each belongs to a process or an event loop.
+        #: State that only one process or event loop may use, such as idle connections. The key is
+        #: that owner and a name.
         self.local: dict[tuple[object, str], Any] = {}
 
         #: The node that is asked next. This number only grows, and wraps around in `urls`.
         self.node = 0
-        #: Tells if the cluster takes numbered commands. `None` until a response shows it.
+        #: Tells if the cluster takes numbered commands (`sequences.py`). `None` until that is known.
         self.has_sequences: bool | None = None
         #: The URLs that have refused a batch, each with the time of the next try.
         self._unbatched_until: dict[str, float] = {}
@@ -68,7 +71,7 @@ class _Link:
         self._last_duration = 0.0
         self._last_success = 0.0
 
-        #: Value of the header `Quorate-Capability`, with which the session is created.
+        #: Value of the header `Quorate-Capability`: what this client can do, such as "resize=v1".
         self.capabilities = ""
         #: Value of the header `Quorate-Session`. Empty until the first stream has opened.
         self.session = ""
@@ -109,7 +112,7 @@ class _Link:
         call.is_command = True
         if key:
             call.key = key
-            # Another process may have used the caller's idempotency key.
+            # Another process may already have run the command with this idempotency key.
             call.applied = "unknown"
         elif self.timeout > _KEYLESS_TIMEOUT_MAX:
             call.key = uuid.uuid4().hex
@@ -127,8 +130,9 @@ class _Link:
             "Quorate-Capability": capabilities,
         }
         call = _Call(self, _STREAM_PATH, ABSENT, headers)
-        # Only the response has the id of a new session, and without the id the session cannot be
-        # closed. With capabilities, it would then get work until it expires.
+        # If the client stops waiting, the node may still create the session. The client never learns
+        # its id, and so cannot close it. A session with capabilities would then get work that nobody
+        # does, until it expires. So wait for the response as long as the timeout allows.
         if capabilities:
             call.is_patient = True
         return call
@@ -159,9 +163,14 @@ class _Link:
         self._last_success = time.monotonic()
 
     def patience(self, silences: int) -> float:
-        """Returns the seconds to wait for a node, after `silences` attempts were too slow."""
+        """Returns the seconds to wait for a node, before a call tries the next one.
+
+        `silences` is the number of the call's attempts that got no answer in time. Each of the first
+        three doubles the wait.
+        """
         seconds = _PATIENCE * 2.0 ** min(silences, 3)
-        # After a slow answer, wait longer for a while. Repeats would only add load.
+        # Repeats would only add load to a slow cluster. So if the last call took 3 s, for example,
+        # the calls of the next 3 s wait at least 6 s.
         if time.monotonic() < self._last_success + self._last_duration:
             seconds = max(seconds, 2 * self._last_duration)
         return min(seconds, SILENCE_MAX)
@@ -173,7 +182,7 @@ class _Link:
             self.is_closed = False
 
     def connected(self, session: str) -> None:
-        """Notes the session that the response to a stream names."""
+        """Notes the session of a stream that has opened. A new session gets a finalizer."""
         if session == self.session:
             return
         self.session = session
@@ -199,6 +208,7 @@ class _Link:
         if self.disconnect is not None:
             with contextlib.suppress(OSError):
                 self.disconnect()
+        # `finish_closing` detaches the finalizer.
         was_closed_before = self._finalizer is not None and not self._finalizer.alive
         return bool(self.session) and not was_closed_before
 

@@ -34,7 +34,8 @@ from .streams import SILENCE_MAX, _ServerEvent
 _QUERY_NAME = "q"
 #: Backoff if the program continues its loop after an error, in seconds.
 _BACKOFF_AFTER_ERROR = 0.5
-#: The limit for the backoff between streams doubles with each short one, between these seconds.
+#: The backoff between streams is random, up to a limit. That limit begins at the minimum, and doubles
+#: with each short stream in a row, up to the maximum. Both are in seconds.
 _LIVE_BACKOFF_MIN = 0.5
 _LIVE_BACKOFF_MAX = 5.0
 #: A stream that ends within this many seconds is short.
@@ -47,6 +48,7 @@ class _LeaveStreamError(_builtins.EOFError):
 
 class _LiveQuery:
     def __init__(self, link: _Link, path: str, content: object, returns: str | None) -> None:
+        """`link` has the nodes of the cluster. `client.py` explains the other arguments."""
         self.link = link
         self._query = _whole_query(path, content)
         self._shape_name = "answer" + path
@@ -62,7 +64,7 @@ class _LiveQuery:
         self._outdated_streams = 0
         #: While the query is waiting, the time at which it fails. `None` while it is following.
         self._deadline: float | None = None
-        #: The error of the last stream, if it was held back because it may pass.
+        #: The error of the last stream, if it was held back because it may be temporary.
         self._held_error: QuorateError | None = None
 
     def next_call(self) -> _Call:
@@ -81,6 +83,7 @@ class _LiveQuery:
 
     def read_event(self, event: _ServerEvent) -> list[Any]:
         """Returns the new result in an event, if it has one. Raises if the stream must end."""
+        # On an idle stream, a node sends comment lines as keep-alives. They arrive as empty events.
         is_comment = not event
         if is_comment:
             self._check_waiting_time()
@@ -104,7 +107,7 @@ class _LiveQuery:
         return [self._read_result(_parse(data)[_QUERY_NAME])]
 
     def _check_waiting_time(self) -> None:
-        """Comments keep a connection alive, but they must not keep the query waiting for ever."""
+        """Leaves a stream that has sent only keep-alives for too long, and no first answer."""
         if self._deadline is None:
             return
         if time.monotonic() > min(self._deadline, self._stream_began + SILENCE_MAX):
@@ -129,7 +132,12 @@ class _LiveQuery:
             return error
 
     def must_report(self, error: QuorateError) -> bool:
-        """Tells if the program must get an error now. Raises it if no later stream can succeed."""
+        """Decides what happens to an error that has ended a stream. There are three cases:
+
+        - The error is likely to pass, and there is time left. Returns false, and holds it back.
+        - A later stream may succeed, but the program must get the error. Returns true.
+        - No later stream can succeed. Raises the error.
+        """
         if _is_likely_to_pass(error):
             has_time_left = self._deadline is None or time.monotonic() <= self._deadline
             if has_time_left:
@@ -164,7 +172,7 @@ def _whole_query(path: str, content: object) -> object:
 
 
 def _error_of_end(problem: dict[str, Any]) -> Exception:
-    """A node ends a stream with an event whose data is a problem."""
+    """Reads the event with which a node ends a stream. Its data is an error in RFC 9457 format."""
     has_token_expired = problem["status"] == 401
     is_fault_of_node = problem["status"] >= 500
     if has_token_expired or is_fault_of_node:

@@ -27,10 +27,10 @@ _KEY_PATHS: dict[str, list[str]] = {}
 def _urls_by_place(
     urls: abc.Sequence[str], partitions: abc.Sequence[str | abc.Sequence[str]] | None
 ) -> dict[str, list[str]]:
-    """Returns the nodes of each partition, in order. Nodes do not check an empty place."""
+    """Returns each partition's URLs by its place, in order. Any node accepts an empty place."""
     if partitions is None:
         # A program may list the addresses of several partitions by mistake, as if they were the
-        # nodes of one cluster. With this place, the nodes refuse its calls.
+        # nodes of one cluster. So expect the place "1 of 1", which such nodes refuse.
         may_be_partitions = len(urls) > 1 and bool(_KEY_PATHS)
         place = _ONLY_PARTITION if may_be_partitions else ""
         return {place: _node_urls(urls)}
@@ -75,7 +75,7 @@ def _route(
     """Returns the link for a call. If `path` is empty, `content` is the whole command or query."""
     if len(links) == 1:
         return links[0]
-    # Another process may have used the caller's idempotency key.
+    # Errors tell if the command took effect. With an idempotency key, another process may have run it.
     applied = "unknown" if idempotency_key else "no"
 
     # A key such as a date is hashed in the form that it has in JSON.

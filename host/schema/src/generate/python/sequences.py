@@ -29,8 +29,8 @@ from .errors import _NotSentError
 #: After this idle time, a new sequence begins, in seconds. Some serverless hosts save a process and
 #: restore several copies of it, and these copies must not share a sequence.
 _SEQUENCE_IDLE_MAX = 60.0
-#: Matches a line of the response to a batch, up to the call's result in the last field `body`. With
-#: `json.loads`, each result would be parsed twice.
+#: Matches the start of a line such as `{"call":0,"status":200,"body":RESULT}`, up to RESULT. The
+#: caller parses RESULT later, so `json.loads` on the whole line would parse it twice.
 _RESULT_HEAD = _re.compile(rb'{"call":(?P<position>\d+),"status":(?P<status>\d+),.*?"body":')
 #: Printable ASCII without a space at either end. Such a key means the same in JSON as in a header.
 _PLAIN_KEY = _re.compile("[!-~]([ -~]*[!-~])?")
@@ -55,7 +55,8 @@ class _Sequence:
         with self._lock:
             if not self.pending and time.time() - self._idle_since > _SEQUENCE_IDLE_MAX:
                 self._id = uuid.uuid4().hex
-            # A number is also a time in microseconds. So the cluster can refuse a repeat of any age.
+            # A number is also a time in microseconds. So the cluster can tell that a command is too
+            # old, and refuse it, even after it has forgotten the sequence.
             now_in_micros = time.time_ns() // 1000
             call.number = max(self._last_number + 1, now_in_micros)
             self._last_number = call.number
@@ -85,7 +86,8 @@ def _is_numbered(call: _Call, *, node_takes_batches: bool) -> bool:
     """Tells if the next attempt of a call is sent with its number."""
     if not call.is_command:
         return False
-    # An earlier attempt had only the number, so only the number can tell if it was applied.
+    # An earlier attempt without an idempotency key may have run the command. The cluster can then
+    # recognise the repeat only by its number.
     if not call.key and call.applied == "unknown":
         return True
     may_take_numbers = call.link.has_sequences is not False

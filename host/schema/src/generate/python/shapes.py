@@ -3,7 +3,7 @@
 # JSON has no tuples and no dates. To find them, each value is converted together with its *shape*, a
 # small description of the type that the module declares for it. A shape is one of these:
 #
-# - "any", "null", "boolean", "string", "float", "integer", "wide" or "date"
+# - "any", "null", "boolean", "string", "float", "integer", "wide" (may exceed 2^53) or "date"
 # - ["constant", STRING], or ["named", KEY] for an entry of `_SHAPES`
 # - ["list", SHAPE], ["tuple", SHAPES] or ["union", SHAPES]
 # - ["object", FIELDS], or ["object", FIELDS, SHAPE] if it can have other keys. Each field is
@@ -56,6 +56,7 @@ def _decode_result(value: Any, shape_name: str, returns: str | None) -> Any:
     result = _decode(value, _SHAPES.get(shape_name) or _SHAPES.get(kind, "any"))
     if returns is None:
         return result
+    # A variant without content is only its name. Any other variant is `{name: content}`.
     if result == returns:
         return None
     if isinstance(result, dict) and returns in result:
@@ -108,6 +109,7 @@ def _select_shape(value: Any, shape: Any) -> Any:
     if shape[0] != "union":
         return shape
     _, variants = shape
+    # Prefer a variant that knows all fields of the value. Otherwise allow unknown fields.
     for is_strict in (True, False):
         for variant in variants:
             if _fits(value, variant, is_strict=is_strict):
@@ -172,7 +174,7 @@ def _fits_object(value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
     fields = shape[1]
     if any(is_required and name not in value for name, _, is_required in fields):
         return False
-    # The known fields are checked first, because they begin with the tag of a variant.
+    # Check the known fields first. A variant's tag is the first of them, and rules it out quickly.
     known_keys = [name for name, _, _ in fields if name in value]
     unknown_keys = list(value.keys() - known_keys)
     if unknown_keys and is_strict and not _has_other_keys(shape):

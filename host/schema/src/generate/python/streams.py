@@ -19,7 +19,7 @@ _ServerEvent = dict[bytes, bytes]
 #: A node that is silent for this time counts as dead, in seconds. On an idle stream, a node sends a
 #: comment every 5 s.
 SILENCE_MAX = 15.0
-#: Most bytes that are read from a connection at once.
+#: Maximum number of bytes that are read from a connection at once.
 _CHUNK_BYTES_MAX = 1 << 16
 
 
@@ -54,6 +54,7 @@ class _EventParser(Generic[_Result]):
         self._partial_line = lines.pop()
         for line in lines:
             name, _, value = line.rstrip(b"\r").partition(b": ")
+            # An empty line has the name "". A comment has "" or ":".
             is_field = name not in (b"", b":")
             if is_field:
                 self._partial_event[name] = self._partial_event.get(name, b"") + value

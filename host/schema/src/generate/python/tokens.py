@@ -16,8 +16,9 @@ import json
 def _may_replace(refused: str, token: str, *, is_first_attempt: bool) -> bool:
     """Tells if a command may continue with a new token, after its old one was refused.
 
-    A token that names no user, such as that of a visitor, is replaced only after the first attempt.
-    Later, somebody else may have signed in.
+    `is_first_attempt` is true if the command's first attempt was the refused one. Only then may a
+    token that names no user be replaced, such as that of a visitor who has not signed in. Later,
+    somebody else may have signed in.
     """
     user = _user_of(refused)
     if user is None:
@@ -35,7 +36,7 @@ def _user_of(token: str) -> object:
         return name
     try:
         encoded_claims = token.split(".")[1]
-        # A JWT leaves out the padding, and the decoder ignores any that is too much.
+        # A JWT leaves out the padding, and the decoder ignores excess padding.
         claims = json.loads(_base64.urlsafe_b64decode(encoded_claims + "=="))
         return claims["sub"]
     except (ValueError, _builtins.LookupError, _builtins.TypeError):

@@ -1,8 +1,11 @@
 # A worker, which runs the program's handler for the typed jobs of a module.
 #
-# A worker has one session in each partition, and opens a new one if a session ends. Each request of
-# the module starts an attempt at a job (`job_attempt.py`). The worker limits how many handlers run at
-# the same time: each occupies a *slot*. It always uses asyncio, and runs blocking handlers in threads.
+# A worker has a *reader* for each partition: a task that keeps a session open, and reads the module's
+# requests to it. Each request starts an attempt at a job (`job_attempt.py`). The attempt must renew the
+# job's *lease* regularly. It is *lost* once the job is no longer assigned to its session.
+#
+# The worker limits how many handlers run at the same time: each occupies a *slot*. It always uses
+# asyncio, and runs blocking handlers in threads.
 #
 # A worker is *running* until SIGTERM, until it is cancelled, or until a cluster refuses it. It is then
 # *stopping*: it finishes the handlers that have begun, and gives all other jobs back by closing its
@@ -56,15 +59,16 @@ class _JobWorker:
         self.name = name
         #: The name of the module's requests for these jobs, and of the worker's reports.
         self.tag = f"quorate.jobs.{name}"
-        #: The module counts slots too, but it frees the slot of a cancelled job while the handler
-        #: may still run.
+        #: The module limits the jobs of a session too. That is not enough, because it sends the next job
+        #: as soon as one is cancelled, while the handler of the cancelled job may still run.
         self.slots = asyncio.Semaphore(concurrency)
-        #: A link for each partition.
+        #: The connections to each partition of the service.
         self._links = links
         self._concurrency = concurrency
         self._has_result = has_result
         #: All attempts that have not ended, by their tasks.
         self._attempts: dict[asyncio.Task[None], _WorkerAttempt] = {}
+        #: The tasks that `renew_until_stopped` keeps running.
         self._held_renewals: set[asyncio.Task[None]] = set()
         self._stopping = asyncio.Event()
 
@@ -81,7 +85,7 @@ class _JobWorker:
             except _builtins.StopIteration as error:
                 # A future cannot hold this exception, so the attempt would never end.
                 raise _builtins.RuntimeError("the handler raised StopIteration") from error
-            # The job of an `async` handler must not count as done before it has run.
+            # If the program has passed an `async` handler, the call has not run it yet.
             return asyncio.run(result) if asyncio.iscoroutine(result) else result
 
         with _futures.ThreadPoolExecutor(self._concurrency) as threads:
@@ -128,12 +132,14 @@ class _JobWorker:
     def renew_until_stopped(self, renewals: asyncio.Task[None]) -> None:
         """Keeps renewing the lease of a job that a stopping worker will not begin.
 
-        If the lease expired before the session closes, the job would lose one of its attempts.
+        An expired lease counts as a failed attempt at the job, while closing the session does not.
         """
         self._held_renewals.add(renewals)
 
     async def _read_partition(self, partition: _Link) -> None:
         """Takes the jobs of one partition, in one session after another."""
+        # These tell the module which jobs the session takes, how many at once, and that it confirms
+        # each job before it begins.
         capabilities = {
             "work-on": self.name,
             "work-slots": str(self._concurrency),
@@ -160,21 +166,23 @@ class _JobWorker:
                     raise
                 _LOG.warning("%s: %s", self.name, error)
                 await asyncio.sleep(_WORKER_BACKOFF)
+                # "no-json" means that the node cannot convert one of the session's requests to JSON.
                 needs_new_session = error.type in ("session-ended", "no-json")
                 if needs_new_session:
                     return
 
     def _start(self, attempt: _WorkerAttempt) -> None:
-        for other in self._attempts_with_same_number(attempt).values():
-            # After a module is installed again, its numbers begin again. So a different key means a
-            # different job, and the result of the old job must not end it.
+        for other in self._attempts_with_same_job_id(attempt).values():
+            # After a reinstall of the module, job ids start over, and only the idempotency keys tell two
+            # jobs apart. Reports name only the id, so the old job's result would end the new job.
             if other.job.key != attempt.job.key:
                 other.job.is_lost = True
         task = asyncio.create_task(attempt.run())
         self._attempts[task] = attempt
+        # The callback gets the task, and so removes its entry.
         task.add_done_callback(self._attempts.pop)
 
-    def _attempts_with_same_number(
+    def _attempts_with_same_job_id(
         self, attempt: _WorkerAttempt
     ) -> dict[asyncio.Task[None], _WorkerAttempt]:
         return {
@@ -185,7 +193,7 @@ class _JobWorker:
 
     async def wait_for_earlier_attempts(self, attempt: _WorkerAttempt) -> None:
         """Waits until this session's earlier attempts at the same job have ended or are lost."""
-        for task, other in self._attempts_with_same_number(attempt).items():
+        for task, other in self._attempts_with_same_job_id(attempt).items():
             if other.job.attempt >= attempt.job.attempt:
                 continue
             # Nothing signals that an attempt is lost, so this looks once a second.
@@ -193,9 +201,10 @@ class _JobWorker:
                 await asyncio.wait([task], timeout=1)
 
     async def run_handler(self, raw_payload: object, job: _JobAttempt) -> object:
-        """Returns the result for the module. However the handler fails, this raises an `Exception`.
+        """Returns the handler's result, or `None` if the module expects none.
 
-        An exit or a cancellation of the handler thus costs an attempt, and does not end the worker.
+        If the handler exits or is cancelled, this raises an ordinary `Exception`. So only the attempt
+        fails, and the worker continues.
         """
         payload = _decode_result(raw_payload, f"job/{self.name}", None)
 
@@ -205,7 +214,7 @@ class _JobWorker:
             except _builtins.SystemExit as error:
                 raise _builtins.RuntimeError(f"the handler has exited: {error}") from error
 
-        # In a task of its own, a cancelled handler differs from a cancelled worker.
+        # The handler gets its own task, so that its cancellation can be told from that of the worker.
         task = asyncio.create_task(call_handler())
         try:
             await asyncio.wait([task])
@@ -240,7 +249,10 @@ def _stop_workers(*_: object) -> None:
 
 
 def _repeat_sigterm() -> None:
-    """The signal must still end a process that has other things to do, such as a server."""
+    """Sends SIGTERM again once all workers have stopped, now with its default action.
+
+    Otherwise a process that does more than run workers, such as a server, would survive the signal.
+    """
     while _WORKERS:
         time.sleep(0.1)
     # In this second, the program can end by itself.

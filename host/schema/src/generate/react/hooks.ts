@@ -1,5 +1,5 @@
-// Hooks for React 18 and later. They read the sources of a `QuorateStore` (`typescript/store.ts`),
-// which `QuorateProvider` creates anew for each user.
+// Hooks for React 18 and later. They read the *sources* of a `QuorateStore` (`typescript/store.ts`):
+// live values with `get` and `subscribe`. `QuorateProvider` creates a new store for each user.
 //
 // On a server and during hydration, each hook returns its first state, whatever the store has by
 // then. So a part of the page that is hydrated late still matches its HTML.
@@ -43,8 +43,9 @@ const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
 const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 const NO_CONNECTION = { isConnected: undefined };
 /**
- * The store that has first shown each initial answer. A component that mounts again may belong to a
- * different user, who must not see that answer.
+ * For each initial answer, the store that has shown it first. After a different user has signed in, a
+ * component may mount again with the same initial answer. The new user has a new store, and must not
+ * see that answer.
  */
 const FIRST_STORES = new WeakMap<object, QuorateStore>();
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
@@ -103,8 +104,8 @@ function useCommand<Parts extends unknown[], Result>(
 ): [(...parts: Parts) => Promise<Result>, QuorateCommandState] {
   "use no memo";
   const store = useStore();
-  // The status lives outside React, whose own state would not change until a transition ends. It is
-  // new for each store, because a different user must not see the error.
+  // `useState` would not do: inside a transition, React delays its updates until the transition ends.
+  // Each store gets a new status, because a different user must not see the error.
   const status = React.useMemo(() => new CommandStatus(), [store]);
   const run = React.useCallback(
     (...parts: Parts) => status.watch(store.run(command, ...parts)),
@@ -152,7 +153,8 @@ function useInitial<Answer>(
   isWaiting: boolean,
 ): Answer | undefined {
   const key = source?.key;
-  // A `WeakMap` takes only objects as keys, so an answer such as a number is wrapped, and never found.
+  // A `WeakMap` takes only objects as keys. `Object` wraps an answer such as a number in a new object
+  // each time, so the check for a different user works only for answers that are objects.
   const firstStore = FIRST_STORES.get(Object(answer));
   const isOfOtherUser = firstStore !== undefined && firstStore !== store;
   const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherUser;
@@ -163,6 +165,7 @@ function useInitial<Answer>(
   if (first === undefined) return undefined;
   const isSameQuery = first.store === store && first.key === key;
   if (isWaiting && isSameQuery) return first.answer;
+  // Forget the initial answer, so that it never comes back. React allows this update during a render.
   setFirst(undefined);
   return undefined;
 }

@@ -1,8 +1,9 @@
 // Batches the calls that wait at the same moment into one HTTP request. No call waits for a timer.
 //
-// A call stays in its queue from its beginning to its outcome. Each of its attempts goes through three
-// states: it *waits* for its token, is then *ready*, and is finally *in flight* in a request. During a
-// backoff, the call has no attempt.
+// A call stays in its queue until it has an *outcome*: a result that no further attempt could change.
+// Each of its attempts goes through three states: it *waits* for its login token, is then *ready*, and
+// is finally *in flight* in a request. During a backoff, the call has no attempt. A *flush* packs the
+// ready attempts into requests.
 //
 // The commands of a queue form a *sequence*, in which each has a number. The cluster recognises a
 // repeat by that number. An ordered command also names the nearest earlier command that is still in
@@ -21,12 +22,21 @@ import { SILENCE_MAX } from "./streams.ts";
 
 /** With this many open requests, further calls wait until one ends, or until they fill a batch. */
 const OPEN_REQUESTS_MAX = 4;
-/** With this many calls, that limit is halved, because a request costs as much as a hundred calls. */
+/**
+ * With this many pending calls, `OPEN_REQUESTS_MAX` is halved, so that batches become larger. That pays
+ * off, because the overhead of a request equals that of a hundred calls.
+ */
 const MANY_CALLS = 64;
-/** Limit even for full batches of ordered commands. More would overtake each other, and be repeated. */
+/**
+ * Limit for the open requests with ordered commands, even if their batches are full. More requests
+ * would overtake each other, and the cluster refuses a command that arrives before its predecessor.
+ */
 const ORDERED_REQUESTS_MAX = 8;
 const BATCH_CALLS_MAX = 128;
-/** Limit for the paths, keys and bodies of a batch. In UTF-8, it stays below the limit for a user. */
+/**
+ * Limit for the paths, keys and bodies of a batch. In UTF-8, this stays below the 64 KiB that nodes take
+ * from a signed-in user by default.
+ */
 const BATCH_CHARS_MAX = 16_000;
 /** Only this many of the oldest calls are sent. Further calls wait in the client. */
 const SENT_CALLS_MAX = 1024;
@@ -41,9 +51,11 @@ interface QueuedCall {
   readonly path: string;
   readonly body: string;
   readonly retries: CallRetries;
+  /** The number of the call in its queue's sequence. */
   readonly number: number;
   /** The idempotency key. Empty for a query, and for a command that only its number identifies. */
   key: string;
+  /** `undefined` during a backoff. */
   attempt: CallAttempt | undefined;
   /** All requests that have carried the call. */
   readonly requests: CallRequest[];
@@ -74,6 +86,7 @@ class CallQueue implements RequestOwner {
   private readonly pending = new Set<QueuedCall>();
   private sequenceId = "";
   private lastNumber = 0;
+  /** Time at which the queue last became empty. It starts at 0, so the first call begins a sequence. */
   private idleSince = 0;
   private openRequests = 0;
   private isFlushScheduled = false;
@@ -93,7 +106,8 @@ class CallQueue implements RequestOwner {
     if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_IDLE_MAX) {
       this.sequenceId = randomDigits();
     }
-    // A number is also a time in microseconds. So the cluster can refuse a repeat of any age.
+    // The number is the time in microseconds. So even after the cluster has forgotten the sequence, it
+    // can tell a new command from a very late repeat, which it must refuse.
     const number = Math.max(this.lastNumber + 1, 1000 * now);
     const call = {
       path,
@@ -142,6 +156,7 @@ class CallQueue implements RequestOwner {
       };
       call.attempt = attempt;
       this.watchDeadline(call.retries.deadline);
+      // The only object that `token` can be is a promise.
       if (typeof token === "object") token.then(onToken, onTokenError);
       else onToken(token);
       if (call.outcome !== undefined) this.finishAttempt(call, call.outcome);
@@ -164,6 +179,7 @@ class CallQueue implements RequestOwner {
     return `?sequence=${this.sequenceId}&pending=${oldest?.number}`;
   }
 
+  /** The request of an earlier attempt may answer late. Its result counts only if it is an outcome. */
   receive(request: CallRequest, call: QueuedCall, result: CallResult): void {
     const isCurrentAttempt = call.attempt?.request === request;
     if (isCurrentAttempt) {
@@ -175,6 +191,7 @@ class CallQueue implements RequestOwner {
     }
   }
 
+  /** A request calls this when it is no longer open. */
   release(): void {
     this.openRequests -= 1;
     this.scheduleFlush();
@@ -230,7 +247,8 @@ class CallQueue implements RequestOwner {
       if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {
-        // The ordered commands of a request follow each other without a gap, so the request ends here.
+        // This call is in flight already. In a request, each ordered command names the one before it as
+        // its predecessor. So commands from both sides of this call cannot share a request.
         if (isOrdered) this.sendFilling();
         earlier = { number, request: attempt.request };
         continue;
@@ -245,19 +263,27 @@ class CallQueue implements RequestOwner {
       const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
       earlier = { number, request: this.pack(call, attempt.token, after, mayShare) };
     }
+    if (this.maySendPartialBatch()) this.sendFilling();
+  }
+
+  private maySendPartialBatch(): boolean {
     const openMax = this.pending.size < MANY_CALLS ? OPEN_REQUESTS_MAX : OPEN_REQUESTS_MAX / 2;
-    if (this.openRequests < openMax) this.sendFilling();
+    return this.openRequests < openMax;
   }
 
   /** Tells if the next attempt of a call is sent with its number. */
   private isNumbered({ key, retries }: QueuedCall, takesBatches: boolean): boolean {
     if (this.kind === "queries") return false;
-    // An earlier attempt had only the number, so only the number can tell if it was applied.
-    if (key === "" && retries.applied === "unknown") return true;
+    // If the command may have run without an idempotency key, only its number can reveal the repeat.
+    const mayHaveRunWithoutKey = key === "" && retries.applied === "unknown";
+    if (mayHaveRunWithoutKey) return true;
     return takesBatches && isPlainKey(key) && this.link.hasSequences !== false;
   }
 
-  /** Tells if an attempt can be sent while an earlier call is still in flight. */
+  /**
+   * Tells if an attempt can be sent while an earlier call is still in flight. An ordered command can
+   * only if the cluster will restore the order: both need numbers, the same node and the same token.
+   */
   private mayFollow(earlier: EarlierCall | undefined, attempt: CallAttempt, isNumbered: boolean) {
     if (this.kind !== "ordered" || earlier === undefined) return true;
     const { request } = earlier;
@@ -268,7 +294,8 @@ class CallQueue implements RequestOwner {
 
   /**
    * Adds a call to the request that is being filled, or to a new one. Returns that request. `after` is
-   * the number of the previous command, or `undefined` if the call is sent without numbers.
+   * the number of the previous command, 0 if there is none, or `undefined` if the call is sent without
+   * numbers. Unless `mayShare` is true, the call gets a request of its own.
    */
   private pack(
     call: QueuedCall,
@@ -294,6 +321,7 @@ class CallQueue implements RequestOwner {
     return request;
   }
 
+  /** Sends the request that is being filled, if any. Gives its commands keys if they need them. */
   private sendFilling(): void {
     const request = this.filling;
     if (request === undefined) return;
@@ -315,6 +343,7 @@ class CallQueue implements RequestOwner {
 /** Tells if a result ends its call, because no further attempt could change it. */
 function isOutcome(result: CallResult): boolean {
   if ("text" in result || !(result.error instanceof AttemptFailure)) return true;
+  // The scope "call" rules out further attempts, except with a new token.
   return result.error.scope === "call" && !result.error.needsToken;
 }
 

@@ -1,7 +1,8 @@
 // One HTTP request with commands or queries.
 //
-// A single call without a number goes to its own path, such as `/v1/call/set`. All other requests are
-// batches. They go to `/v1/calls`, which answers with one line of JSON for each call.
+// A command usually has a *number*, by which the cluster recognises a repeat (`batching.ts`). A single
+// call without a number goes to its own path, such as `/v1/call/set`. All other requests are batches.
+// They go to `/v1/calls`, which answers with one line of JSON for each call.
 //
 // A request is *open* until each of its calls has a result. If the node is silent for too long, the
 // request becomes *overdue*: its calls try the next node, but the request keeps running. The node may
@@ -40,20 +41,24 @@ interface RequestOwner {
   readonly kind: "queries" | "ordered" | "unordered";
   /** Returns the query string of the URL for numbered commands. */
   sequenceParams(): string;
-  /** Takes the result of one call. After an overdue request's timeout, a second result may follow. */
+  /** Takes the result of one call. An overdue request passes a timeout, and maybe a real result later. */
   receive(request: CallRequest, call: QueuedCall, result: CallResult): void;
   /** Is called once, when the request is no longer open. */
   release(): void;
 }
 
 class CallRequest {
+  /** The node that gets the request, counted as in `ClusterLink.node`. */
   readonly node: number;
   readonly token: string | undefined;
   readonly calls: QueuedCall[] = [];
   /** Total length of the calls' paths, keys and bodies. */
   chars = 0;
   private readonly owner: RequestOwner;
-  /** The number of the command before the first call, or 0. `undefined` if no call is numbered. */
+  /**
+   * The number of the command that must run before the first call of this request, or 0 if there is
+   * none. `undefined` if the calls are sent without numbers.
+   */
   private readonly after: number | undefined;
   private readonly unanswered = new Set<QueuedCall>();
   private readonly abort = new AbortController();
@@ -93,8 +98,8 @@ class CallRequest {
       else await this.sendBatch();
       if (this.unanswered.size > 0) throw new Error("the response lacks the result");
     } catch (cause) {
-      const isKnown = cause instanceof AttemptFailure || cause instanceof QuorateError;
-      const error = isKnown ? cause : connectionFailure(this.url, cause);
+      const isOwnError = cause instanceof AttemptFailure || cause instanceof QuorateError;
+      const error = isOwnError ? cause : connectionFailure(this.url, cause);
       for (const call of this.unanswered) this.deliver(call, { error });
     }
     clearTimeout(abortTimer);
@@ -113,11 +118,13 @@ class CallRequest {
     this.isOpen = false;
   }
 
+  /** The request becomes overdue after the *patience*, the usual wait for a node, plus `extraTime`. */
   private restartOverdueTimer(extraTime = 0): void {
     clearTimeout(this.overdueTimer);
     if (!this.isOpen) return;
     const { link } = this.owner;
-    // With a single URL, a repeat helps only behind a load balancer. So each repeat waits longer.
+    // With a single URL, a repeat probably reaches the same slow node. So the patience doubles with
+    // each *silence*, an earlier attempt that has timed out.
     const silences = link.urls.length > 1 ? 0 : (this.calls[0]?.retries.silences ?? 0);
     const patience = Math.max(link.patience.milliseconds, growingPatience(silences));
     this.overdueTimer = setTimeout(() => this.becomeOverdue(), patience + extraTime);
@@ -129,6 +136,7 @@ class CallRequest {
     this.close();
   }
 
+  /** Passes a result to the owner, unless the call has stopped waiting. */
   private deliver(call: QueuedCall, result: CallResult): void {
     const wasWaiting = this.unanswered.delete(call);
     if (!wasWaiting) return;
@@ -136,8 +144,8 @@ class CallRequest {
     if ("text" in result) {
       this.owner.link.patience.answeredAfter(duration);
     } else if (duration > PATIENCE + this.uploadTime) {
-      // A late refusal may be for a repeat by the browser or a proxy. The cluster may have accepted
-      // the first try.
+      // The failure has taken so long that the browser or a proxy may have repeated the request. The
+      // cluster may have accepted the first copy, and refused only the second.
       call.retries.applied = "unknown";
     }
     this.owner.receive(this, call, result);
@@ -159,7 +167,7 @@ class CallRequest {
   private async sendSingle(call: QueuedCall): Promise<void> {
     const response = await this.post(call.path, call.key, call.body);
     const { status, headers } = response;
-    // The node has answered, and a long body takes its time.
+    // The headers show that the node is alive. Allow it more time for the body, which may be long.
     this.restartOverdueTimer(SILENCE_MAX);
     const text = await response.text();
     if (!response.ok) throw readErrorResponse(status, text, headers.get("retry-after"));
@@ -174,14 +182,15 @@ class CallRequest {
     if (response.ok) {
       await this.readResults(response);
       // A proxy may answer a path that it does not know with a web page.
-      const isOfNode = headers.get("content-type") === "application/x-ndjson";
-      if (this.unanswered.size > 0 && !isOfNode) link.noteRefusedBatch(this.node);
+      const comesFromNode = headers.get("content-type") === "application/x-ndjson";
+      if (this.unanswered.size > 0 && !comesFromNode) link.noteRefusedBatch(this.node);
       return;
     }
 
     const failure = readErrorResponse(status, await response.text(), headers.get("retry-after"));
     if (this.wouldFailUnbatched(status)) throw failure;
-    // The node is too old, or a proxy lacks the path. Sent singly, each call gets its own result.
+    // The node is too old for batches, or a proxy lacks their path. No call has run, and the next
+    // attempts at this node send each call on its own.
     link.noteRefusedBatch(this.node);
     throw harmlessFailure(failure.type, failure.message, "attempt");
   }
@@ -189,11 +198,14 @@ class CallRequest {
   /** Tells if a refusal with this status has nothing to do with the batching. */
   private wouldFailUnbatched(status: number): boolean {
     const isCallTooLarge = status === 413 && this.calls.length === 1;
-    // These are a refused token, a wrong partition, and a user's rate limit.
+    // 401 is a refused token, 412 a wrong partition, and 429 a user's rate limit.
     return status >= 500 || [401, 412, 429].includes(status) || isCallTooLarge;
   }
 
-  /** Returns a JSON array with an object for each call. The calls' bodies are JSON already. */
+  /**
+   * Returns a JSON array with an object for each call, such as
+   * `{"path":"/v1/call/add","body":1,"number":8,"after":7}`. The calls' bodies are JSON already.
+   */
   private batchBody(): string {
     const entries: string[] = [];
     let previousNumber = this.after;
@@ -242,7 +254,10 @@ class CallRequest {
   }
 }
 
-/** Never throws. Decoding the fields of an error can fail, and that must not end the other calls. */
+/**
+ * Returns the error in one line of a batch's response. If its fields cannot be decoded, returns that
+ * failure instead of throwing it, so that the other calls of the batch are not affected.
+ */
 function errorOfLine(status: number, text: string): unknown {
   try {
     return readErrorResponse(status, text);

@@ -6,9 +6,15 @@
 //
 // - `path` is `/NAME` for a named command or query. It is empty if `content` is the whole payload.
 // - `content` has the arguments, or is `undefined` if the function has none.
-// - `returns` names the variant of the response or answer that holds the result, if there is one.
+// - `returns` says how to unwrap the result: with `"value"`, the JSON `{"value":7}` gives 7. With
+//   `undefined`, the result is the whole JSON.
 //
 // `C` is the type of the module's commands, and `N` is that of its requests to clients.
+//
+// A service is one cluster, or is split into several, its *partitions*. A client has a *link* to each:
+// the addresses of its nodes, and a session. `link.fork` returns a link to the same nodes for a new
+// session. The *place* of a link names its partition, such as `2 of 4`. It is empty if the client was
+// not told of partitions.
 
 import type { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
@@ -68,16 +74,19 @@ interface QuorateLiveOptions {
 
 /** The answers of a live query. The query begins when the program asks for the first answer. */
 interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
-  /** The newest answer. The first 64 live queries of a client all change at the same moment. */
+  /**
+   * The newest answer. The first 64 live queries of a client share a stream, so their answers change at
+   * the same moment.
+   */
   readonly latest: T | undefined;
 }
 
 /** Options of a client. */
 interface QuorateClientOptions {
   /**
-   * Token of the client, if the cluster has keys. For a user, a function that returns the current
-   * token. It is called for each call, and with `true` if a node has refused the last token.
-   * It returns `null` for a visitor.
+   * The client's secret, if the cluster is secure. For a user, a function that returns the current
+   * login token. The function runs for each call, and gets `true` if a node has refused the last token.
+   * It returns `null` for a visitor, who has not signed in.
    */
   token?: string | ((wasRefused: boolean) => string | null | Promise<string | null>);
   /** With `false`, commands may take effect in a different order from that of their calls. */
@@ -90,7 +99,7 @@ interface QuorateClientOptions {
 
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
-  // There is a client for each partition. The `$` avoids clashes with the methods of a module.
+  // The link and the live queries of each partition. The `$` avoids clashes with a module's methods.
   private readonly $clients: readonly PartitionClient[];
 
   /**
@@ -142,7 +151,8 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    // Another process may have used the caller's idempotency key.
+    // An error of `routeCall` must say if the command took effect. With an idempotency key that is
+    // unknown, because another process may have sent the same command.
     const applied = options.key ? "unknown" : "no";
     const { link } = routeCall(this.$clients, "command", path, content, applied);
     return variantOf(await link.call(path, content, options), returns) as T;
@@ -195,6 +205,7 @@ export class Quorate<C, N> {
       throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
     }
     if (client.link.place === "") throw new RangeError("create the client with `{ partitions }`");
+    // The new client needs no addresses, because it takes over the connections.
     return Object.assign(new Class([]), { $clients: [client] });
   }
 
@@ -202,9 +213,10 @@ export class Quorate<C, N> {
     return this.$all().map((_, position) => this.$partition(Class, position + 1));
   }
 
-  /** Returns the number of the partition that has a partition key. */
+  /** Returns the number of the partition to which a partition key belongs. */
   protected $numberOf(key: string | number | bigint): number {
-    // `encode` refuses a `number` that may have been rounded.
+    // `encode` throws for a `number` that may have been rounded. Its "no" goes into that error, and says
+    // that no command took effect.
     const exactKey = typeof key === "number" ? encode(key, "integer", "no") : key;
     if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");

@@ -15,7 +15,7 @@ function isInteger(value: unknown): value is bigint | number {
   return typeof value === "bigint" || Number.isSafeInteger(value);
 }
 
-/** `applied` is for the error, if the time is out of range. */
+/** Throws if the time is out of range. The error then has `applied`: whether the command took effect. */
 function dateOf(micros: bigint | number, applied: QuorateError["applied"]): QuorateDate {
   const millis = Number(BigInt(micros) / BigInt(1000));
   const rest = Number(BigInt(micros) % BigInt(1000));

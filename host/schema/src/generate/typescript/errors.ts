@@ -8,6 +8,7 @@
 
 import { decode, parse, shapeOf } from "./shapes.ts";
 
+/** Is appended to a message if the client may be out of date. */
 const ADVICE = "; if the module has changed, run `quorate generate` again";
 /** The `type` of a node's problem is this prefix and a stable name. */
 const PROBLEM_PREFIX = "urn:quorate:";
@@ -106,7 +107,7 @@ function readErrorResponse(
   if (failure instanceof QuorateError) return failure;
   failure.needsToken = status === 401;
   if (status === 429) failure.retryAfter = 1000 * (Number(retryAfter) || 1);
-  // With 409, the command has come before its turn, and can be repeated at once.
+  // With 409, the command has arrived before an earlier one of this client. It can be repeated at once.
   if (status === 409) failure.retryAfter = 0;
   return failure;
 }
@@ -116,7 +117,9 @@ interface NodeProblem {
   type: string;
   title?: unknown;
   detail?: unknown;
+  /** `yes`, `no` or `unknown`: whether the command took effect, in any of its attempts. */
   applied?: unknown;
+  /** `not-applied` if at least this attempt had no effect. */
   attempt?: unknown;
   code?: unknown;
 }
@@ -144,7 +147,10 @@ function proxyFailure(status: number, text: string): AttemptFailure {
   return failure;
 }
 
-/** `text` is the JSON of the `problem`. */
+/**
+ * Returns a `QuorateError` if the problem is the final outcome of the command, and otherwise the failure
+ * of this attempt. `text` is the JSON of the `problem`.
+ */
 function readProblem(
   status: number,
   problem: NodeProblem,
@@ -161,15 +167,17 @@ function readProblem(
   if (applied === "yes" || (applied === "no" && isRefused)) {
     const namedError = ERRORS.get(code);
     if (namedError === undefined) return new QuorateError(type, message, applied, code);
-    // The second parse keeps large integers exact. Old nodes send no fields.
+    // `problem` comes from `JSON.parse`, which rounds large integers. So parse the text again with the
+    // exact parser. Old nodes send no fields.
     const { fields = {} } = parse(text) as { fields?: unknown };
     return Object.assign(new namedError(type, message, applied, code), {
       fields: decode(fields, shapeOf(`error/${code}`), applied),
     });
   }
 
-  // A browser or proxy may have sent the request before. Then a temporary refusal proves nothing.
   const saysNoEffect = applied === "no" || attempt === "not-applied";
+  // A browser or proxy may repeat a request by itself. The node may then have run the first copy, and
+  // refused only the second. So a temporary refusal does not prove that the attempt had no effect.
   const hadNoEffect = saysNoEffect && !TEMPORARY_REFUSALS.includes(status);
   const isRetried = RETRIED_STATUSES.includes(status) || type === "out-of-order";
   return new AttemptFailure({ type, message, scope: isRetried ? "attempt" : "call", hadNoEffect });

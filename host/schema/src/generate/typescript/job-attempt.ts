@@ -4,12 +4,13 @@
 // which are commands. An attempt goes through these steps:
 //
 // 1. If the job is only an *offer*, the attempt confirms it. The module counts it only from then on.
-// 2. It waits for an earlier attempt at the same job, and for a free slot.
+// 2. It waits for an earlier attempt at the same job, and until the worker may run another handler.
 // 3. The handler runs.
 // 4. It reports the outcome, until the module takes a report.
 //
-// During steps 2 and 3, the attempt renews its lease. If the module says that the job is no longer
-// assigned to this session, the attempt is *lost*, and reports nothing more about the job.
+// The job is assigned only for a limited time, its *lease*, which the attempt renews during steps 2
+// and 3. If the module says that the job is no longer assigned to this session, the attempt is *lost*,
+// and reports nothing more about the job.
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
@@ -19,8 +20,11 @@ import type { JobWorker, QuorateJob } from "./work.ts";
 /** The module's request to do a job. */
 interface JobRequest {
   id: bigint;
+  /** Idempotency key for other services, the same in all attempts. */
   key: string;
+  /** Number of the attempt, from 1. */
   attempt: bigint;
+  /** The job is taken away from a worker that reports nothing for this long. */
   "lease-seconds": bigint;
   /** True if the worker must confirm the job before it begins. */
   offer?: boolean;
@@ -30,14 +34,17 @@ interface JobRequest {
 interface JobReport {
   /**
    * - `begun` confirms an offer.
-   * - `ready` asks for more jobs after a missed offer.
+   * - `ready` asks for jobs again. The module stops sending them if an offer is not confirmed in time.
    * - `running` renews the lease.
    * - `done`, `failed` and `given-up` end the attempt.
    */
   outcome: "begun" | "ready" | "running" | "done" | "failed" | "given-up";
   result?: unknown;
   error?: string | undefined;
-  /** If true, the module only stores the outcome. */
+  /**
+   * The module passes an outcome to one of its own functions, and refuses the report if that fails. With
+   * `later`, it only stores the outcome, and calls the function afterwards.
+   */
   later?: boolean;
 }
 
@@ -60,7 +67,7 @@ const REPORT_BACKOFF = 1_000;
 const LEASE_SECONDS_MAX = 3600;
 /** The module keeps only 1,024 bytes of an error. */
 const ERROR_CHARS_MAX = 1024;
-/** Most errors in a chain of causes that are described. */
+/** Maximum number of errors that are described in a chain of causes. */
 const CAUSES_MAX = 4;
 
 /** The error that `giveUp` throws. */
@@ -106,10 +113,11 @@ class WorkerAttempt {
     if (this.isLost) return;
 
     const renewals = this.startRenewals();
-    // A worker that was blocked for a whole lease gets the job again, but its first result counts. So
-    // this attempt waits for that result, and then asks if the job is still open. The confirmation of
-    // an offer has already asked.
-    if (this.job.attempt > 1 && (earlier !== undefined || !request.offer)) {
+    // If this worker was blocked for a whole lease, it may get the same job again, and its first result
+    // still counts. So wait for the earlier attempt, and then check with a renewal that the job is
+    // still open. An offer that was confirmed just now needs no such check.
+    const isJustConfirmed = request.offer && earlier === undefined;
+    if (this.job.attempt > 1 && !isJustConfirmed) {
       await earlier;
       await this.send({ outcome: "running" });
     }
@@ -133,7 +141,8 @@ class WorkerAttempt {
     // The module takes only one confirmation, so its repeats need the same idempotency key.
     const refusal = await this.send({ outcome: "begun" }, `quorate-${randomDigits()}`);
     if (refusal === undefined) return;
-    // Either the module has taken the offer back, or it was rolled back and does not know offers.
+    // If the attempt is lost, the module has taken the offer back, and waits for `ready`. Otherwise the
+    // module was rolled back to a version without offers, which understands only `running`.
     await this.send({ outcome: this.isLost ? "ready" : "running" });
   }
 
@@ -147,12 +156,13 @@ class WorkerAttempt {
       isRenewing = false;
     };
     const leaseSeconds = Math.min(Number(this.request["lease-seconds"]), LEASE_SECONDS_MAX);
+    // This is a third of the lease, in milliseconds.
     return setInterval(renew, leaseSeconds * 333);
   }
 
   /**
-   * If the module refuses an outcome, it is asked only to store it. If it refuses that too, a
-   * result is reported as a failure instead.
+   * Sends the outcome. If the module refuses it, sends it again with `later`. If the module refuses
+   * that too, a result is reported as a failure instead.
    */
   private async reportOutcome(report: JobReport): Promise<void> {
     if (this.isLost) return;
@@ -167,7 +177,11 @@ class WorkerAttempt {
     }
   }
 
-  /** Repeats a report until the module takes or refuses it. Returns the refusal, if there is one. */
+  /**
+   * Repeats a report until the module takes or refuses it. Returns the error that has ended the repeats,
+   * if any. Marks the attempt as lost if the job or the session is gone, or if a stopping worker would
+   * have to repeat the report. `key` is an idempotency key.
+   */
   private async send(report: JobReport, key = ""): Promise<unknown> {
     const { worker } = this;
     const command = { job: this.job.id, ...report };
@@ -186,7 +200,8 @@ class WorkerAttempt {
           this.lost.abort();
           return error;
         }
-        if (error.code !== undefined || REPORT_REFUSALS.includes(error.type)) return error;
+        const isRefused = error.code !== undefined || REPORT_REFUSALS.includes(error.type);
+        if (isRefused) return error;
         // A lost attempt repeats only `ready`. Without it, the worker would get no more jobs.
         if (this.isLost && report.outcome !== "ready") return error;
         if (worker.isStopping) {
@@ -219,7 +234,7 @@ function jobErrorText(error: unknown): string {
     current = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
   } while (current !== undefined && texts.length < CAUSES_MAX);
   const shortened = texts.join(": ").slice(0, ERROR_CHARS_MAX);
-  // The cut may have split a surrogate pair, and the module refuses half a character.
+  // The cut may have split a surrogate pair. The module refuses a lone surrogate, which `\p{Cs}` matches.
   return shortened.replace(/\p{Cs}/gu, "?");
 }
 

@@ -40,10 +40,14 @@ class ClusterLink {
   readonly tokens: ClientTokens;
   readonly transport: HttpTransport;
   readonly session: LinkSession = new LinkSession(this);
+  /** Knows how long to wait for a node, before a call tries the next one. */
   readonly patience = new RequestPatience();
   /** The node that is asked next. This number only grows, and `urlOf` wraps it around. */
   node = 0;
-  /** Tells if the cluster takes numbered commands. `undefined` until a response shows it. */
+  /**
+   * Tells if the cluster can recognise a repeated command by its number, without an idempotency key.
+   * `undefined` until a response shows it.
+   */
   hasSequences: boolean | undefined;
   private readonly options: QuorateClientOptions;
   private readonly queries = new CallQueue(this, "queries");
@@ -76,8 +80,9 @@ class ClusterLink {
 
   /** Returns the milliseconds in which a stream must open, after `silences` attempts were too slow. */
   openingTime(silences: number): number {
-    // A single URL leaves no other node to try. But that URL may be a load balancer, and a worker has
-    // only seconds to continue its session.
+    // With a single URL there is no other node to try, so the client waits as long as it can. A worker
+    // is the exception: it has only seconds to continue its session, and the URL may be a load balancer
+    // that sends the next attempt to a different node.
     const isWorthRetrying = this.urls.length > 1 || this.session.isWorker;
     return isWorthRetrying ? growingPatience(silences) : SILENCE_MAX;
   }
@@ -105,7 +110,8 @@ class ClusterLink {
 
   /** Runs a command. `path` is `/NAME`, or empty if `content` is the whole command. */
   async call(path: string, content: unknown, options: LinkOptions): Promise<unknown> {
-    // Another process may have used the caller's idempotency key.
+    // An error tells if the command took effect. With the caller's idempotency key, that is unknown from
+    // the start, because another process may have run the command.
     const applied = options.key ? "unknown" : "no";
     const body = content === undefined ? "" : encode(content, shapeOf(`command${path}`), applied);
     let key = options.key || "";
@@ -123,7 +129,10 @@ class ClusterLink {
     return decode(parse(text), resultShape("answer", path));
   }
 
-  /** Repeats a command or query until it has an outcome, and returns the JSON of its result. */
+  /**
+   * Repeats a command or query until it has an outcome, and returns the JSON of its result. `key` is the
+   * idempotency key, or empty. `applied` tells if the command may have run before the first attempt.
+   */
   private async exchange(
     queue: CallQueue,
     path: string,
@@ -145,7 +154,7 @@ class ClusterLink {
     signal?.addEventListener("abort", cancel);
     try {
       let token: PendingToken = this.tokens.first($user);
-      let wasRefused = false;
+      let mustRenewToken = false;
       for (let attempt = 1; ; attempt += 1) {
         const result = await queue.send(call, isQuery ? token : this.afterSessionOpens(token));
         if ("text" in result) {
@@ -156,19 +165,20 @@ class ClusterLink {
         if (!(error instanceof AttemptFailure)) throw error;
 
         // A refused token is replaced at once, but not twice in a row.
-        wasRefused = error.needsToken && !wasRefused && this.tokens.isRenewable;
-        if (!wasRefused) {
+        mustRenewToken = error.needsToken && !mustRenewToken && this.tokens.isRenewable;
+        if (!mustRenewToken) {
           const backoff = retries.failed(error, signal);
           await sleep(backoff, signal);
-          // An overdue request may have brought the outcome during the backoff.
+          // The request of a slow attempt keeps running, and may have brought the outcome by now. That
+          // outcome counts even after the deadline.
           if (call.outcome === undefined) retries.checkDeadline();
         }
         if (signal?.aborted) throw retries.cancelled();
 
         // A query takes the current token for each attempt. A command keeps its token if it can.
         if (isQuery) {
-          token = this.tokens.current({ wasRefused });
-        } else if (wasRefused) {
+          token = this.tokens.current({ wasRefused: mustRenewToken });
+        } else if (mustRenewToken) {
           token = this.tokens.renewed(token, { isFirstAttempt: attempt === 1 });
         }
       }
@@ -178,7 +188,10 @@ class ClusterLink {
     }
   }
 
-  /** A command belongs to the session, so while the session is opening, its token is held back. */
+  /**
+   * Delays a command while the session is opening, because the command belongs to that session. The
+   * queue waits for a command's token, so this returns a token that resolves only then.
+   */
   private afterSessionOpens(token: PendingToken): PendingToken | Promise<string | undefined> {
     const { opening } = this.session;
     if (opening === undefined) return token;

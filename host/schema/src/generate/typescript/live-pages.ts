@@ -32,7 +32,8 @@ type PageQuery<Args, T> = (args: Args) => QuorateLiveQuery<PageAnswer<T>>;
 type PageFilter<Args> = Omit<NonNullable<Args>, "after" | "until">;
 /**
  * The arguments of a query without its cursors, as a parameter list. They are optional if the query has
- * no other required field. For a query without cursors, the compiler's error shows the last name.
+ * no other required field. `Other` may be passed instead of them, such as React's `skip`. For a query
+ * without cursors, the compiler's error shows the name `theQueryNeedsAfterAndUntil`.
  */
 type PageArguments<Args, Other = never> = "after" | "until" extends keyof NonNullable<Args>
   ? Record<never, never> extends PageFilter<Args>
@@ -140,9 +141,12 @@ class LivePages<T> {
     this.isDone = ends[ends.length - 1] === undefined;
   }
 
-  /** Returns the `until` of each page that the list needs for these answers. */
+  /**
+   * Returns the `until` of each page that the list needs for these answers. For example, if the page up
+   * to "m" has an answer that ends at "f", it is split into pages with the ends "f" and "m".
+   */
   private choosePageEnds(answers: PageAnswer<T>[]) {
-    // A list that has reached its end keeps showing all rows, also if there are more by now.
+    // Once a list has reached its end, it follows that end: it adds pages for new rows by itself.
     const followsEnd = this.isDone && this.pages.length < PAGES_UNASKED_MAX;
     const ends: (string | undefined)[] = [];
     let hasSplit = false;
@@ -153,8 +157,8 @@ class LivePages<T> {
       // An empty page gets no end of its own, so it joins the next page.
       if (answer.items.length > 0 || isLastPage) ends.push(answerEnd);
 
-      // If the answer ends before its page, a further page covers the rest. But for a page without an
-      // end, the rest is usually left to `loadMore`.
+      // If the answer ends before its page does, a new page covers the rest. A last page without an end
+      // is different: its rest is left to `loadMore`, unless the list follows its end.
       const needsRest = answerEnd !== pageEnd && (pageEnd !== undefined || followsEnd);
       if (needsRest) {
         ends.push(pageEnd);

@@ -21,7 +21,7 @@ import { isPage } from "./platform.ts";
 import { isObject, parse } from "./shapes.ts";
 import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
 
-/** A query as JSON, and the subscriptions that get its answers. */
+/** A query as JSON, and the subscriptions that get its answers: one for each loop of the program. */
 interface RequestedQuery {
   readonly query: string;
   readonly subscriptions: readonly LiveSubscription[];
@@ -32,7 +32,7 @@ interface LiveRequestOptions {
   readonly responseTime: number;
   /** True if the token has expired during the previous request. */
   readonly needsNewToken: boolean;
-  /** Is called after the subscriptions have got the answers of an event. */
+  /** Is called after the subscriptions have got the answers of an event, with its log index. */
   readonly onAnswers: (index: number) => void;
 }
 
@@ -95,6 +95,7 @@ class LiveRequest {
 
   /** Sends the request, and delivers its answers until it ends. Never throws. */
   async run(): Promise<LiveRequestEnd> {
+    // There are two time limits: one for the first answers, and one for the head of the response.
     const firstAnswerTimer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
     const responseTimer = setTimeout(() => {
       this.end.wasSilent = true;
@@ -132,6 +133,7 @@ class LiveRequest {
   private async connect(): Promise<EventSocket> {
     const { url, abort } = this;
     const { link } = this.connection;
+    // A browser has only a few connections to each server.
     if (isPage) await reservePageConnection(link, url, abort.signal);
     const entries = this.queries.map(({ query }, position) => `"${position}":${query}`);
     const request = { url: `${url}/v1/live`, body: `{${entries.join(",")}}`, signal: abort.signal };
@@ -145,7 +147,10 @@ class LiveRequest {
     if (this.isOutdated) this.cancel();
   }
 
-  /** Gives all answers of an event to their subscriptions, before any loop continues. */
+  /**
+   * Gives the answers of an event to their subscriptions. It does not await, so the program sees all of
+   * them change together. Throws if the answers are older than those that the program has seen.
+   */
   private deliver(event: ServerEvent): void {
     const index = Number(event.id);
     if (index < this.shownIndex) {
@@ -163,7 +168,7 @@ class LiveRequest {
     this.options.onAnswers(index);
   }
 
-  /** A node ends a stream with an event whose data is a problem. */
+  /** Reads the event with which a node ends a stream. Its data is an error in RFC 9457 format. */
   private readEndEvent(data: string): AttemptFailure {
     const problem = parse(data) as { status?: unknown } | null;
     const status = Number(problem?.status);

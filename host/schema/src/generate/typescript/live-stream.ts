@@ -1,6 +1,7 @@
 // Keeps up to 64 live queries connected, through one request after another (`live-request.ts`).
 //
-// A stream runs this loop, until its last query has ended:
+// A *subscription* is one reader of a query in the program. Several may share a query. A stream runs
+// this loop, until its last query has ended:
 //
 // 1. It sends a request with its current queries, and follows that request until it ends.
 // 2. If the request was only outdated, because the queries have changed, the next one follows at once.
@@ -88,8 +89,9 @@ class LiveStream {
     }, EVENT_LAG_MAX);
     return new Promise((resolve) => {
       const waiter = (isConnected: boolean) => {
-        const isIncluded = this.index >= index || this.request !== oldRequest;
-        if (isConnected && !isIncluded) return;
+        const isNewRequest = this.request !== oldRequest;
+        const includesCommand = this.index >= index || isNewRequest;
+        if (isConnected && !includesCommand) return;
         clearTimeout(timer);
         this.waiters.delete(waiter);
         resolve(isConnected);
@@ -126,6 +128,7 @@ class LiveStream {
       const { node } = this.connection;
       const sentAt = Date.now();
       const choice = this.search.choose([...this.queries.keys()]);
+      // The queries that the search postpones get no answers for now, so they count as disconnected.
       const leftOut = harmlessFailure("timeout", "another query is refused", "attempt");
       this.reportDisconnected(choice.postponed, leftOut, sentAt);
 
@@ -142,7 +145,8 @@ class LiveStream {
 
   private send(node: number, queries: string[]): Promise<LiveRequestEnd> {
     const { link } = this.connection;
-    // Later subscriptions get nothing from this request. They may belong to a different user.
+    // The request gets a copy of the subscriptions. One that is added later may belong to a different
+    // user, and so must not see these answers.
     const requested = queries.map((query) => {
       return { query, subscriptions: this.subscriptionsOf([query]) };
     });
@@ -154,6 +158,7 @@ class LiveStream {
         this.notifyWaiters({ isConnected: true });
       },
     });
+    // The search has postponed some queries, so another request must follow the first answers.
     if (queries.length < this.queries.size) this.request.markOutdated();
     return this.request.run();
   }
@@ -163,22 +168,28 @@ class LiveStream {
     this.needsNewToken = end.hasTokenExpired;
     if (end.wasSilent) this.silences += 1;
     if (end.failure === undefined) this.failures = 0;
+    // The rest applies only if the request has brought answers.
     if (end.lastHeard === undefined) return;
 
     this.silences = 0;
     this.unusableNodes = 0;
     this.search.accept(choice.sent);
+    // A request with all current queries has been answered, so none of them is a culprit.
     if (end.wasUpToDate) this.search.finish();
     // A request that fails right after its first answers does not reset the backoff.
     if (end.lastHeard - sentAt > STABLE_TIME) this.failures = 0;
   }
 
-  /** Tells if the next request follows at once, or after a backoff. */
+  /**
+   * Ends the queries that cannot succeed any more, continues the search for a culprit, or moves on to
+   * the next node. Returns whether the next request follows at once, or after a backoff.
+   */
   private handleFailure(failure: AttemptFailure, request: EndedRequest): "retry" | "backoff" {
     const { node, sentAt, choice, end } = request;
     const hasAnswered = end.lastHeard !== undefined;
 
     if (failure.scope === "node") {
+      // No retry at this node can succeed, for example because its TLS fails.
       this.unusableNodes += 1;
       if (this.unusableNodes >= this.connection.link.urls.length) {
         this.fail(this.queries.keys(), failure);
@@ -193,7 +204,7 @@ class LiveStream {
       return hasAnswered ? "backoff" : "retry";
     }
 
-    // An expired token is routine, so the subscriptions do not learn of it unless it happens again.
+    // An expired token is routine. The subscriptions learn of it only if the last request failed too.
     if (end.hasTokenExpired && this.failures === 0) {
       this.failures += 1;
       return "retry";
@@ -254,7 +265,7 @@ interface QueryChoice {
  */
 class CulpritSearch {
   private accepted = new Set<string>();
-  /** Most queries in a request that are not accepted. There is no limit outside a search. */
+  /** Maximum number of not yet accepted queries in a request. There is no limit outside a search. */
   private untriedMax = Infinity;
 
   choose(queries: string[]): QueryChoice {

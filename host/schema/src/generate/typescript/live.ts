@@ -34,7 +34,7 @@ class LiveSubscription {
   isConnected: boolean | undefined;
 
   hasEnded = false;
-  /** Is called after each change of the four fields above. */
+  /** Is called after each change of `latest`, `error`, `isConnected` or `hasEnded`. */
   onChange = () => {};
   /** JSON of the newest result. A new connection may repeat it, which is not news. */
   private latestJson = "";
@@ -71,13 +71,14 @@ class LiveSubscription {
   /** Takes this query's part of an event: an answer, or the problem with which it was refused. */
   receive(result: { answer?: unknown; problem?: unknown }): void {
     this.setConnected(true);
+    // "any" writes the value without a declared type. "no" is the `applied` of a possible error.
     const json = encode(result, "any", "no");
     if (json === this.latestJson) return;
     this.latestJson = json;
     this.latest = undefined;
     this.error = undefined;
     try {
-      // A problem inside an event has no status of HTTP.
+      // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
       const hasProblem = result.problem !== undefined;
       if (hasProblem) throw readErrorResponse(0, encode(result.problem, "any", "no"));
       this.latest = this.read(result.answer);
@@ -88,14 +89,17 @@ class LiveSubscription {
     this.onChange();
   }
 
-  /** Notes that no stream has served this query since the time `since`. */
+  /**
+   * Notes that no stream has served this query since the time `since`. The loop gets an error at once
+   * for a new refusal. For other failures, it gets one each time that the timeout has passed.
+   */
   disconnected(failure: AttemptFailure, since: number): void {
     if (this.isConnected !== false) this.waitingSince = since;
     this.setConnected(false);
 
-    // After `too-many-requests`, the node may just not have noticed that the last stream is closed.
+    // `too-many-requests` does not count: the node may still be counting a stream that is closed.
     const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
-    // Without `onError`, an error ends the loop. So a failure that may pass is not reported at once.
+    // Without `onError`, an error would end the loop. Then a failure that is likely to pass is held back.
     const isUrgent = this.options.onError !== undefined || !isLikelyToPass(failure);
     const isNew = failure.type !== this.error?.type;
     const isReportedAtOnce = isRefusal && isUrgent && isNew;

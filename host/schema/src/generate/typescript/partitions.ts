@@ -32,7 +32,7 @@ const ONLY_PARTITION = "1 of 1";
 /** The field path from the arguments to the partition key, by `command/NAME` or `query/NAME`. */
 const KEY_PATHS: Record<string, string[]> = {};
 
-/** Returns a client for each partition, in the order of their numbers. */
+/** Returns a client for each partition, in order. A client with an empty place may call any node. */
 function partitionClients(
   urls: string | string[] | QuoratePartitions,
   options: QuorateClientOptions,
@@ -46,7 +46,7 @@ function partitionClients(
   if (typeof urls === "string") return [connectTo(urls, "")];
   if (Array.isArray(urls)) {
     // A program may list the addresses of several partitions by mistake, as if they were the nodes of
-    // one cluster. With this place, the nodes refuse its calls.
+    // one cluster. So expect the place `1 of 1`, which such nodes refuse.
     const mayBePartitions = urls.length > 1 && Object.keys(KEY_PATHS).length > 0;
     return [connectTo(urls, mayBePartitions ? ONLY_PARTITION : "")];
   }
@@ -80,7 +80,7 @@ function partitionOfKey(key: string | number | bigint, count: number): number {
 
 /**
  * Returns the partition of a call. If `path` is empty, `content` is the whole command or query.
- * `applied` is for errors.
+ * `applied` only goes into errors, where it tells if the command may have taken effect.
  */
 function routeCall(
   clients: readonly PartitionClient[],

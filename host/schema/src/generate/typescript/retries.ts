@@ -34,7 +34,7 @@ class CallRetries {
   readonly deadline: number;
   /** Tells if a command may have been applied by now. */
   applied: "no" | "unknown";
-  /** The node that has got the last attempt. */
+  /** The node that received the last attempt, counted as in `ClusterLink.node`. */
   node: number;
   /** Number of attempts whose node did not answer in time. */
   silences = 0;
@@ -42,6 +42,7 @@ class CallRetries {
   private backoff = BACKOFF_MIN;
   /** The URLs at which no further attempt can succeed, for example because of their TLS. */
   private readonly unusableUrls: string[] = [];
+  /** The message of the last failure, for the error of a timeout. */
   private lastMessage = "";
 
   constructor(link: ClusterLink, { timeout = TIMEOUT }: Options, applied: "no" | "unknown") {
@@ -62,7 +63,8 @@ class CallRetries {
     if (this.isFinal(failure)) throw new QuorateError(type, message, this.applied);
     if (signal?.aborted) throw this.cancelled();
 
-    // A user's rate limit, or a command that came before its turn, is not the node's fault.
+    // Two failures have a `retryAfter`: a user's rate limit, and a command that has arrived before an
+    // earlier one. Neither is the node's fault, so the call stays at this node.
     const isNodeAtFault = retryAfter === undefined;
     if (isNodeAtFault) {
       // Other calls may have moved the link further already.
@@ -73,6 +75,8 @@ class CallRetries {
     const backoff = failure.isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
     if (Date.now() + backoff < this.deadline) return backoff;
 
+    // The backoff would end after the deadline, so the call fails now. Only a rate limit has a
+    // `retryAfter` other than 0.
     const isRateLimited = Boolean(retryAfter);
     if (!isRateLimited) throw new QuorateError("timeout", message, this.applied);
     throw Object.assign(new QuorateError(type, message, this.applied), { retryAfter });
@@ -80,7 +84,7 @@ class CallRetries {
 
   private isFinal({ type, scope }: AttemptFailure): boolean {
     if (scope === "call") return true;
-    // Commands that free disk space must not wait behind a command that needs space.
+    // Later commands may free disk space. If this one were repeated, they would have to wait behind it.
     if (type === "disk-full") return true;
     return this.link.urls.every((url) => this.unusableUrls.includes(url));
   }
@@ -105,7 +109,7 @@ class RequestPatience {
   private raisedPatience = 0;
   private raisedUntil = 0;
 
-  /** Notes how long a successful call has taken. */
+  /** Notes how long a successful call has taken. After 3 s, the patience is 6 s for the next 3 s. */
   answeredAfter(milliseconds: number): void {
     this.raisedPatience = Math.min(2 * milliseconds, SILENCE_MAX);
     this.raisedUntil = Date.now() + milliseconds;

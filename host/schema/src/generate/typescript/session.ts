@@ -1,4 +1,6 @@
-// A session with the cluster, and the stream through which the module sends its requests.
+// A session with the cluster, and the stream through which the module sends its requests. Each request
+// is a server-sent *event*. The program reads them in a `for await` *loop*, and the client acknowledges
+// an event when the loop asks for the next one.
 //
 // A session is in one of four states:
 //
@@ -28,7 +30,7 @@ const OPENING_GRACE_TIME = 1_000;
 const RECONNECT_BACKOFF = 100;
 /**
  * A worker acknowledges only every fifth request, because each acknowledgement is an entry of the log.
- * It covers all earlier requests, and a node sends up to 10 requests ahead.
+ * An acknowledgement covers all earlier requests, and a node sends up to 10 without waiting for one.
  */
 const WORKER_ACKNOWLEDGES_EVERY = 5;
 
@@ -41,7 +43,7 @@ interface StreamCursor {
 class LinkSession {
   /** Value of the header `Quorate-Session`. Empty until the first stream has opened. */
   id = "";
-  /** Value of the header `Quorate-Capability`, with which the session is created. */
+  /** Value of the header `Quorate-Capability`: what this client can do, such as `resize=v1`. */
   capabilities = "";
   /** True if this is the session of a worker for typed jobs. */
   isWorker = false;
@@ -93,6 +95,8 @@ class LinkSession {
       }
     }
 
+    // If the program ends the loop while it waits for a request, the generator's `return()` would hang
+    // until one arrives. Closing the session ends that wait.
     return beforeReturn(loop(this), () => {
       if (isWaiting) void close();
     });
@@ -111,20 +115,27 @@ class LinkSession {
     return this.close().catch(() => {});
   }
 
-  /** Lets the garbage collector free this session once it has expired in the cluster. */
+  /**
+   * An open session is registered to be closed when the program exits, which keeps it in memory. This
+   * ends the registration once the session has expired in the cluster, unless a new loop has begun.
+   */
   private forgetAfterExpiry(): void {
     setBackgroundTimeout(() => {
       if (this.loops.size === 0) cancelCloseAtExit(this);
     }, SESSION_TIMEOUT);
   }
 
-  /** Returns the data of the session's events, through one connection after another. */
+  /**
+   * Returns the data of the session's events, through one connection after another, and acknowledges
+   * them. Sends `command` after the first connection has opened, unless it is `undefined`.
+   */
   async *events(
     command: unknown,
     options: Options & { signal: AbortSignal },
     cursor: StreamCursor = { lastEventId: "" },
   ): AsyncGenerator<string, void, void> {
     if (this.closing !== undefined) {
+      // The previous session is closed, so begin a new one.
       await this.closing.catch(() => {});
       this.closing = undefined;
       this.id = "";
@@ -153,6 +164,7 @@ class LinkSession {
         signal.removeEventListener("abort", disconnect);
         disconnect();
       }
+      // The stream has ended. Continue at the next node.
       this.link.node += 1;
       if (cursor.lastEventId === lastIdBefore) await sleep(RECONNECT_BACKOFF, signal);
     }
@@ -169,6 +181,7 @@ class LinkSession {
     };
     const attempt = async (url: string, abort: AbortController): Promise<EventSocket> => {
       const { signal } = abort;
+      // A browser has only a few connections to each server.
       if (isPage) await reservePageConnection(link, url, signal);
       const request = { url: `${url}/v1/stream?ack=client`, headers, signal };
       const response = await link.transport.post(request);
@@ -177,8 +190,9 @@ class LinkSession {
     };
     if (!isNew) return tryEachNode(link, options, attempt);
 
-    // Only the response has the id of a new session, and without the id the session cannot be closed.
-    // With capabilities, it would then get work until it expires. So the client waits longer for it.
+    // Only the response has the id of a new session. If the client stops waiting for the response, it
+    // cannot close the session. So a cancelled attempt gets a grace time. A session with capabilities
+    // would even be given work until it expires, so its attempts also get the longest timeout.
     const isPatient = this.capabilities !== "";
     const graceTime = OPENING_GRACE_TIME;
     const connecting = tryEachNode(link, options, attempt, { graceTime, isPatient });

@@ -6,6 +6,8 @@
 //
 // A received value goes through `parse`, which makes every integer a `bigint`, and then through
 // `decode`, which gives each integer its final type. A value to be sent goes through `encode`.
+//
+// The parameter `applied` only goes into errors, where it tells if the command has taken effect.
 
 import { dateOf, isInteger, microsOf } from "./dates.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
@@ -41,7 +43,10 @@ function shapeOf(name: string): JsonShape {
   return SHAPES[name] ?? "any";
 }
 
-/** Returns the shape of a function's own result, or else that of all responses or answers. */
+/**
+ * Returns the shape of the result of the command or query at `path`, such as `/set`. If the module
+ * declares none for it, returns the common shape of all responses or answers.
+ */
 function resultShape(kind: "response" | "answer", path: string): JsonShape {
   return SHAPES[kind + path] ?? shapeOf(kind);
 }
@@ -79,7 +84,7 @@ function parse(text: string): unknown {
   }
 }
 
-/** Gives each integer of a parsed value the type that the module declares. `applied` is for errors. */
+/** Gives each integer of a parsed value the type that the module declares. */
 function decode(value: unknown, declared: JsonShape, applied: "yes" | "no" = "yes"): unknown {
   const shape = selectShape(value, declared);
   if (shape === "date" && isInteger(value)) return dateOf(value, applied);
@@ -98,13 +103,14 @@ function decodeInteger(value: bigint, shape: JsonShape, applied: "yes" | "no"): 
   if (shape === "float") return Number(value);
   if (EXACT && shape === "wide") return value;
   if (Number.isSafeInteger(Number(value))) return Number(value);
+  // A `number` would round this integer.
   if (EXACT) return value;
   throw largeNumber(value, applied);
 }
 
-/** Writes JSON. `applied` is for errors. */
+/** Writes JSON. */
 function encode(given: unknown, declared: JsonShape, applied: QuorateError["applied"]): string {
-  // This comes first, because the `toJSON` of a date would make it a string.
+  // A date is sent as microseconds. This comes first, because `toJSON` would make it a string.
   if (given instanceof Date && selectShape(given, declared) === "date") {
     return microsOf(given, applied);
   }
@@ -138,7 +144,8 @@ function encodeNumber(value: number, shape: JsonShape, applied: QuorateError["ap
     if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
     return String(value);
   }
-  // The number has no fraction. These three forms tell the module that it is a float anyway.
+  // The number has no fraction, but its shape is not that of an integer. The forms `1e+21`, `-0.0` and
+  // `1.0` make the module read it as a float.
   if (!Number.isSafeInteger(value)) return value.toExponential();
   if (shape === "float" && Object.is(value, -0)) return "-0.0";
   if (shape === "float" && EXACT) return `${value}.0`;
@@ -175,7 +182,10 @@ function innerShape(shape: JsonShape, key: number | string): JsonShape {
  */
 type ShapeMatch = "strict" | "loose";
 
-/** Follows names, and picks the variant of a union that describes `value` best. */
+/**
+ * Resolves a `named` shape. Of a union, picks the first variant that `value` fits strictly, or else the
+ * first that it fits loosely.
+ */
 function selectShape(value: unknown, shape: JsonShape): JsonShape {
   if (typeof shape === "string") return shape;
   if (shape[0] === "named") return selectShape(value, shapeOf(shape[1]));
@@ -220,6 +230,7 @@ function fitsScalar(value: unknown, shape: JsonShape & string, match: ShapeMatch
   // Only a float can be -0.
   if (Object.is(value, -0)) return false;
   if (shape === "wide" && typeof value === "bigint") return true;
+  // With `EXACT`, a wide integer is always a `bigint`. So a `number` belongs to another variant.
   if (shape === "wide" && EXACT) return false;
   return Number.isSafeInteger(Number(value));
 }

@@ -5,9 +5,11 @@
 // it has listeners. After the last listener has gone, it *lingers* for a few seconds, in case the user
 // comes back, and is then dropped.
 //
-// Changes are collected, and published together in a microtask. So no listener sees half of an event.
+// One *event* from a node can change the answers of several queries. The store publishes these changes
+// together in a microtask, so no listener sees only some of them.
 //
-// A store belongs to one user. Its commands fail if the token function names a different user.
+// A store belongs to one user. Its commands fail if the program's function for login tokens returns the
+// token of a different user. The program creates a new store when the user changes.
 
 import type { Quorate, QuorateLiveQuery } from "./client.ts";
 import { QuorateError } from "./errors.ts";
@@ -52,7 +54,10 @@ interface QuorateLiveState<T> {
 
 /** A method of a client's `live`. `Parts` are its parameters. */
 type LiveMethod<Parts extends unknown[], T> = (...parts: Parts) => QuorateLiveQuery<T>;
-/** The arguments of a query as a parameter list. They are optional if the method needs none. */
+/**
+ * The arguments of a query as a parameter list. They are optional if the method needs none. `Other` may
+ * be passed instead of them, such as React's `skip`.
+ */
 type LiveArguments<Parts extends unknown[], Other = never> = [] extends Parts
   ? [args?: Parts[0] | Other]
   : [args: Parts[0] | Other];
@@ -72,7 +77,10 @@ interface StoreEntry {
 
 const NO_ANSWER: QuorateLiveState<never> = { data: undefined, error: undefined, isStale: false };
 
-/** The key includes the partition, because the same query can have a different answer in each. */
+/**
+ * The key includes the place of the partition, such as `2 of 4`, because the same query can have a
+ * different answer in each.
+ */
 function sourceKey(kind: string, { subscription, live }: RoutedSubscription): string {
   return `${kind}${live.link.place} ${subscription.query}`;
 }
@@ -93,7 +101,10 @@ class QuorateStore {
   /** All running lists of pages, each with the connection that serves it. */
   private readonly lists = new Map<{ isChanging: boolean }, LiveConnection>();
   private readonly tokens: ClientTokens | undefined;
-  /** The token from which `user` was read. At first it is a token from before this store, to skip. */
+  /**
+   * The newest token that `learnUser` has seen. It starts as the client's current token, so that this
+   * one is skipped: it is older than the store, and may belong to the previous user.
+   */
   private seenToken: ClientTokens["newest"];
   private user: string | undefined;
   private isClosed = false;
@@ -124,7 +135,10 @@ class QuorateStore {
     });
   }
 
-  /** Returns a list that grows by pages. The query must have the arguments `after` and `until`. */
+  /**
+   * Returns a list that grows by pages, each of which is a live query. The query must have the arguments
+   * `after` and `until`, which bound a page.
+   */
   pages<Args, T>(method: PageQuery<Args, T>, ...[args]: PageArguments<Args>) {
     const preparePage = (after?: string, until?: string) =>
       this.prepare(method, { ...args, after, until });
@@ -152,10 +166,11 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // The store must learn the command's log index and partition. If `command` is not a method of the
-    // client, both stay unknown, and the store waits for new answers from all partitions.
+    // The `call` below narrows these two to the command's log index and partition. If `command` is not a
+    // method of the client, they stay as they are, and the store waits for new answers from everywhere.
     let index = Infinity;
     let { partitions } = this;
+    // With this option, the command fails unless its token belongs to this user.
     const $user = this.learnUser();
     const client = this.client as unknown as { call(...parts: unknown[]): unknown };
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
@@ -204,8 +219,9 @@ class QuorateStore {
   /** Waits until the sources of one partition include the command at a log index, or are stale. */
   private async waitForIndex(live: LiveConnection, index: number): Promise<void> {
     let isConnected = await live.waitForIndex(index);
-    // A list keeps its old items while it splits a page. So wait for the answers of a new request,
-    // which has the new pages. No event reaches the index `Infinity`.
+    // The command may have made a page too long. A list then splits the page into new queries, and shows
+    // its old items until these are answered. No event reaches the index `Infinity`, so waiting for it
+    // means waiting for the first answers of a new request.
     while (isConnected && this.hasChangingList(live)) {
       isConnected = await live.waitForIndex(Infinity);
     }
@@ -221,10 +237,12 @@ class QuorateStore {
    */
   private prepare(method: LiveMethod<never, unknown>, args: unknown): RoutedSubscription {
     try {
-      const loop = Reflect.apply(method, this.client, [args]);
-      const prepared = SUBSCRIPTIONS.get(loop);
+      // The method returns a generator, which sends nothing until it is read.
+      const answers = Reflect.apply(method, this.client, [args]);
+      const prepared = SUBSCRIPTIONS.get(answers);
       if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
-      // The method may belong to a different client, such as one without the user's token.
+      // The method may belong to a different client, such as one without the user's token. So prefer
+      // the store's own connection to the same partition.
       const { place } = prepared.live.link;
       const ownPartition = this.partitions.find(({ link }) => link.place === place);
       return { subscription: prepared.subscription, live: ownPartition?.live ?? prepared.live };
@@ -237,11 +255,11 @@ class QuorateStore {
     }
   }
 
-  /** Begins a copy of a prepared subscription. It has no loop, and calls `onChange` instead. */
+  /** Starts the query of a prepared subscription. The result calls `onChange` for each change. */
   private follow(routed: RoutedSubscription, onChange: () => void): LiveSubscription {
     const { subscription: prepared, live } = routed;
     if (prepared.hasEnded) return prepared;
-    // With `onError`, a refusal is reported at once. The source reads it from the field `error`.
+    // Any `onError` makes the subscription set its field `error` at once when a node refuses the stream.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
     subscription.onChange = onChange;
     this.subscriptions.set(subscription, live);

@@ -6,7 +6,7 @@ import { QuorateError } from "./errors.ts";
 
 /**
  * A node that is silent for this time counts as dead, in milliseconds. On an idle stream, a node sends
- * a comment every 5 s.
+ * a comment (a line that begins with a colon) every 5 s.
  */
 const SILENCE_MAX = 15_000;
 

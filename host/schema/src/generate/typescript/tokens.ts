@@ -36,13 +36,16 @@ class ClientTokens {
   /** Returns the first token of a command. If `user` is known, the token must name that user. */
   first(user: string | undefined): PendingToken {
     const token = this.current({ wasRefused: false });
+    // Only a token function gives a promise. A fixed token cannot change its user.
     if (user === undefined || typeof token !== "object") return token;
     return token.then((knownToken) => requireUser(knownToken, user));
   }
 
   /**
-   * Replaces the refused token of a command. A token that names no user, such as that of a visitor, is
-   * replaced only after the first attempt. Later, somebody else may have signed in.
+   * Returns a new token for a command whose token was refused. Throws if it names a different user.
+   *
+   * Some tokens name no user, such as that of a visitor, so there is nothing to compare. Such a token is
+   * replaced only after the first attempt. By a later attempt, somebody else may have signed in.
    */
   async renewed(
     refused: PendingToken,
@@ -63,7 +66,8 @@ class ClientTokens {
     } catch (error) {
       throw harmlessFailure("no-token", `the token function failed: ${error}`, "call");
     }
-    // A visitor needs a token too, because `quorate dev` treats a request without one as a client's.
+    // `null` means that nobody is signed in. Such a visitor needs a token too, because `quorate dev`
+    // treats a request without a token as that of a trusted client.
     if (token === null) token = "visitor";
     if (typeof token !== "string" || token === "") {
       throw harmlessFailure("no-token", "the token function returned no token", "call");

@@ -6,6 +6,7 @@ import { aborted } from "./platform.ts";
 import { fetchWithTls } from "./tls.ts";
 import type { ClientTokens } from "./tokens.ts";
 
+/** Matches a character that HTTP does not allow in a header. */
 const NOT_IN_HEADERS = /[^\t -\xff]/;
 
 /** A POST request to a node. */
@@ -22,6 +23,7 @@ interface NodeRequest {
 class HttpTransport {
   private readonly options: QuorateClientOptions;
   private readonly tokens: ClientTokens;
+  /** The partition to which the nodes must belong, such as `2 of 4`. Empty if any will do. */
   private readonly place: string;
 
   constructor(options: QuorateClientOptions, tokens: ClientTokens, place: string) {
@@ -39,6 +41,8 @@ class HttpTransport {
     const { isRenewable } = this.tokens;
     let token = signal.aborted ? undefined : this.tokens.current({ wasRefused });
     if (typeof token === "object") {
+      // Wait for the program's token function, but only until the request is aborted. The empty string
+      // is then a placeholder, because the check below throws.
       token = await Promise.race([token, aborted(signal).then(() => "")]);
     }
     if (isRenewable && signal.aborted) {

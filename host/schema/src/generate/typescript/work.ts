@@ -1,8 +1,10 @@
 // A worker, which runs the program's handler for the typed jobs of a module.
 //
-// A worker has one session in each partition, and opens a new one if a session ends. Each request of
-// the module starts an attempt at a job (`job-attempt.ts`). The worker limits how many handlers run
-// at the same time: each occupies a *slot*.
+// A worker has a *reader* for each partition, which keeps a session open, and reads the module's
+// requests to it. Each request starts an attempt at a job (`job-attempt.ts`). The attempt must renew the
+// job's *lease* regularly. It is *lost* once the job is no longer assigned to its session.
+//
+// The worker limits how many handlers run at the same time: each occupies a *slot*.
 //
 // A worker is *running* until its signal stops it, or a cluster refuses it. It is then *stopping*: it
 // finishes the handlers that have begun, and gives all other jobs back by closing its sessions.
@@ -42,7 +44,9 @@ type QuorateJobHandler<P, R> = (payload: P, job: QuorateJob) => R | Promise<R>;
 
 /** The newest attempt at a job in one session. */
 interface NewestAttempt {
+  /** The job's idempotency key. */
   readonly key: string;
+  /** Is aborted when the job is no longer assigned to this session. */
   readonly lost: AbortController;
   /** Settles when the attempt has ended or is lost. */
   readonly ended: Promise<unknown>;
@@ -76,10 +80,11 @@ class JobWorker {
   /** All attempts that have not ended. */
   private readonly attempts = new Set<Promise<unknown>>();
   /**
-   * The handlers that are running. The module counts slots too, but it frees the slot of a cancelled
-   * job while the handler may still run.
+   * The handlers that are running. The module limits the jobs of a session too. That is not enough,
+   * because it sends the next job as soon as one is cancelled, while that job's handler may still run.
    */
   private readonly runningHandlers = new Set<Promise<unknown>>();
+  /** The timers that `renewUntilStopped` keeps running. */
   private readonly heldRenewals = new Set<ReturnType<typeof setInterval>>();
 
   constructor(
@@ -132,8 +137,9 @@ class JobWorker {
   /**
    * Runs the handler in a slot, and returns the report on its outcome.
    *
-   * The caller gets the very promise that others race for the slot. So its report is sent before the
-   * next handler begins, which may block the event loop.
+   * The order matters when the handler ends. The caller awaits the promise directly, and so resumes
+   * before the attempts that wait in `anyHandlerEnds`. Its report is therefore sent before the next
+   * handler can block the event loop.
    */
   runHandler(payload: unknown, job: QuorateJob): Promise<JobReport> {
     const running = this.callHandler(payload, job);
@@ -143,8 +149,8 @@ class JobWorker {
   }
 
   /**
-   * Keeps renewing the lease of a job that a stopping worker will not begin. If the lease expired
-   * before the session closes, the job would lose one of its attempts.
+   * Keeps renewing the lease of a job that a stopping worker will not begin. An expired lease counts as
+   * a failed attempt at the job, while closing the session does not.
    */
   renewUntilStopped(renewals: ReturnType<typeof setInterval>): void {
     this.heldRenewals.add(renewals);
@@ -164,6 +170,8 @@ class JobWorker {
   /** Takes the jobs of one partition, in one session after another. */
   private async readPartition(partition: ClusterLink, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
+      // These capabilities tell the module which jobs the session takes, how many at once, and that it
+      // confirms each job before it begins.
       const link = partition.fork({
         "work-on": this.name,
         "work-slots": `${this.concurrency}`,
@@ -181,7 +189,7 @@ class JobWorker {
 
   /** Starts an attempt for each request, until the session has ended or `signal` is aborted. */
   private async readSession(link: ClusterLink, signal: AbortSignal): Promise<void> {
-    // A session outlasts an outage, and its next stream must not repeat the last requests.
+    // The cursor lives outside the loop, so that the stream after an error repeats no request.
     const cursor: StreamCursor = { lastEventId: "" };
     const newestByJob = new Map<bigint, NewestAttempt>();
     while (!signal.aborted) {
@@ -196,6 +204,7 @@ class JobWorker {
         if (!(error instanceof QuorateError) || WORKER_REFUSALS.includes(error.type)) throw error;
         this.onError(error);
         await sleep(WORKER_BACKOFF, signal);
+        // `no-json` means that the node cannot convert one of the session's requests to JSON.
         const needsNewSession = error.type === "session-ended" || error.type === "no-json";
         if (needsNewSession) return;
       }
@@ -208,8 +217,8 @@ class JobWorker {
     newestByJob: Map<bigint, NewestAttempt>,
   ): void {
     const earlier = newestByJob.get(request.id);
-    // After a module is installed again, its numbers begin again. So a different key means a different
-    // job, and the result of the old job must not end it.
+    // After a reinstall of the module, job ids start over, and only the idempotency keys tell two jobs
+    // apart. Reports name only the id, so the old job's result would end the new job.
     if (earlier !== undefined && earlier.key !== request.key) earlier.lost.abort();
 
     const attempt = new WorkerAttempt(this, link, request);
@@ -249,8 +258,8 @@ async function workUntilSignal(worker: JobWorker): Promise<void> {
     receivedSignal = signal;
     stop.abort();
   };
-  // The signal must still end a process that has other things to do, such as a server. So it is sent
-  // again, unless the program listens for it itself.
+  // A process that does more than run workers, such as a server, would survive the caught signal. So the
+  // last worker sends it again after it has stopped, unless the program has a listener of its own.
   const repeatSignal = () => {
     if (!receivedSignal || nodeJs?.listenerCount(receivedSignal) !== 0) return;
     nodeJs.kill(nodeJs.pid, receivedSignal);

@@ -45,7 +45,7 @@ async function providerLogin(): Promise<Login> {
     extraQueryParams: Object.fromEntries(new URLSearchParams(settings.VITE_SIGN_IN_PARAMETERS)),
     redirect_uri: page,
     post_logout_redirect_uri: page,
-    // `token` renews when it is asked, which also works after the device has slept.
+    // `token` below renews an expired token on demand. Unlike a timer, that works after the device has slept.
     automaticSilentRenew: false,
   });
   const answer = location.href;
@@ -58,7 +58,8 @@ async function providerLogin(): Promise<Login> {
     try {
       return (await manager.signinSilent())?.access_token ?? "";
     } catch (error) {
-      // The provider has ended the sign-in. After other errors, such as no network, the next try may work.
+      // An `ErrorResponse` means that the provider has ended the sign-in, so the user must sign in again.
+      // After other errors, such as no network, the next try may work.
       if (error instanceof ErrorResponse) await manager.removeUser().then(() => location.reload());
       throw error;
     }
@@ -71,7 +72,7 @@ async function providerLogin(): Promise<Login> {
     name: profile?.name ?? profile?.preferred_username ?? profile?.sub,
     signIn: () => manager.signinRedirect(),
     async signOut() {
-      // Not every provider has a page for this.
+      // If the provider has no page for signing out, only this tab forgets the user.
       await manager.signoutRedirect().catch(() => manager.removeUser().then(() => location.reload()));
     },
     async token(wasRefused) {

@@ -20,12 +20,12 @@ const { seeded } = require("./relay.js");
 
 const [seed, quorate, python, firstPort, otherPort] = process.argv.slice(2);
 const random = seeded(Number(seed));
-/** The HTTP port of the cluster's only node. */
+/** The HTTP port of the cluster's only node. In `quorate dev`, it is 50 above the client port. */
 const NODE = Number(firstPort) + 50;
 /** The HTTP port of a node that never finds its cluster, and so knows no command. */
 const EMPTY_NODE = Number(otherPort);
 /** Number of requests between two suspends. */
-const ROUND = 250;
+const REQUESTS_PER_ROUND = 250;
 
 /** Starts a process that ends with this one. */
 function start(program, args, options) {
@@ -52,10 +52,10 @@ function send(port, { url, headers, body }) {
   });
 }
 
-/** How far the node's clock is ahead. */
+/** How many minutes the node's clock is ahead. */
 let minutes = 0;
 
-/** Writes the file from which libfaketime reads the node's offset in seconds. Each step is a little over a minute. */
+/** Writes the file from which libfaketime reads the node's offset. Counts 61 s for a minute, so that it surely ends. */
 function setClock() {
   writeFileSync("clock.new", `+${61 * minutes}`);
   renameSync("clock.new", "clock");
@@ -89,28 +89,32 @@ async function startNodes() {
 }
 
 /**
- * Advances the node's clock until it has forgotten its short-lived responses. A probe command with a fixed
- * idempotency key shows that moment, because it then runs again, at another log index.
+ * Advances the node's clock until the node has forgotten the responses that it keeps for a few minutes.
+ *
+ * A probe command with a fixed idempotency key shows that moment: it then runs again, at a different log index. The
+ * key's prefix `quorate-` makes it as short-lived as the keys that a node generates.
  */
 async function forgetResponses() {
   const headers = { authorization: "Bearer dev:probe", "idempotency-key": `quorate-${minutes}` };
+  // Returns the log index at which the probe has run, or `undefined` if the request fails.
   const probe = async () =>
     (await send(NODE, { url: "/v1/call/note", headers, body: '"probe"' }))?.head.headers["quorate-index"];
-  let first;
+  let firstIndex;
   await waitFor("the probe has run", async () => {
-    first = await probe();
-    return first;
+    firstIndex = await probe();
+    return firstIndex;
   });
   await waitFor("the probe runs again", async () => {
     minutes += 1;
     setClock();
     await sleep(400);
-    return ((await probe()) ?? first) !== first;
+    const index = await probe();
+    return index !== undefined && index !== firstIndex;
   });
 }
 
 /** Each request that the proxy has handled, as `{ call, isApplied }`. */
-const seen = [];
+const handled = [];
 /** Until this time, all requests go to the empty node. */
 let outageEnd = 0;
 /** Set around a suspend, so that the writers have commands with an unknown outcome. */
@@ -143,7 +147,7 @@ const FAULTS = [
 ];
 
 /** Handles a request at the proxy. It refuses the token of 5 % of them, and applies a fault to 20 % of the rest. */
-async function pass(incoming, response) {
+async function proxyRequest(incoming, response) {
   const body = await buffer(incoming).catch(() => undefined);
   if (body === undefined) return;
   const call = { url: incoming.url, headers: incoming.headers, body };
@@ -158,13 +162,13 @@ async function pass(incoming, response) {
   else if (isCalm || random() < 0.8) answer = await send(NODE, call);
   else answer = await FAULTS[Math.floor(random() * FAULTS.length)](call);
 
-  seen.push({ call, isApplied: answer?.body.includes('"status":200') });
+  handled.push({ call, isApplied: answer?.body.includes('"status":200') });
   if (answer === undefined) response.destroy();
   else response.writeHead(answer.head.statusCode, answer.head.headers).end(answer.body);
 }
 
 async function startProxy() {
-  const server = createServer(pass).listen(0, "127.0.0.1");
+  const server = createServer(proxyRequest).listen(0, "127.0.0.1");
   await once(server, "listening");
   return `http://127.0.0.1:${server.address().port}`;
 }
@@ -185,11 +189,11 @@ function startWriters(urls) {
   });
 }
 
-/** Stops the writers while they wait for responses, and continues them when the cluster has forgotten these. */
+/** Stops the writers while they wait for responses, and continues them once those have expired. */
 async function suspend(writers) {
   losesAllResponses = true;
-  const count = seen.length;
-  await waitFor("responses are lost", () => seen.length > count + 20);
+  const count = handled.length;
+  await waitFor("responses are lost", () => handled.length > count + 20);
   for (const { child } of writers) child.kill("SIGSTOP");
   await forgetResponses();
   losesAllResponses = false;
@@ -199,13 +203,18 @@ async function suspend(writers) {
 /** Sends 20 applied requests again after their responses have expired, as a browser may when it wakes up. */
 async function repeatOldRequests() {
   await forgetResponses();
-  const old = seen.filter(({ isApplied }) => isApplied).slice(-20);
+  const old = handled.filter(({ isApplied }) => isApplied).slice(-20);
   let answers = "";
   for (const { call } of old) answers += (await send(NODE, call))?.body;
   return answers;
 }
 
-/** Compares the writers' records with the journal, whose entries are `[user, command]`, followed by one `null`. */
+/**
+ * Compares the writers' records with the journal, whose entries are `[user, command]`, followed by one `null`.
+ *
+ * A record has the writer's `name`, the `number` of its command, and what the writer was told: `applied` is `yes`, `no`
+ * or `unknown`, and `type` is the kind of error, if any.
+ */
 function check(records, journal) {
   const effects = journal.filter((entry) => entry !== null && entry[0].id !== "probe");
   const notes = effects.map(([, { note }]) => note);
@@ -223,13 +232,14 @@ function check(records, journal) {
     if (applied !== "unknown") assert.equal(position >= 0, applied === "yes", `applied is wrong: ${context}`);
     if (position < 0) continue;
     assert.equal(effects[position][0].id, user, `it ran as another user: ${context}`);
+    // This writer has turned off the order of its commands.
     if (name === "unordered") continue;
 
-    // A writer's successful commands are in order. For each user, so are those whose outcome stayed unknown.
-    const orders = applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`];
-    for (const order of orders) {
-      assert.ok(position > (previous.get(order) ?? -1), `it is out of order: ${context}`);
-      previous.set(order, position);
+    // There are two kinds of sequence: a writer's successful commands, and all that took effect for one of its users.
+    const sequences = applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`];
+    for (const sequence of sequences) {
+      assert.ok(position > (previous.get(sequence) ?? -1), `it is out of order: ${context}`);
+      previous.set(sequence, position);
     }
   }
 
@@ -249,7 +259,7 @@ async function main() {
   await startNodes();
   const writers = startWriters([await startProxy(), await startProxy()]);
   for (let round = 1; round <= 3; round++) {
-    await waitFor("the writers go on", () => seen.length > round * ROUND);
+    await waitFor("the writers go on", () => handled.length > round * REQUESTS_PER_ROUND);
     if (round < 3) await suspend(writers);
   }
 
@@ -258,6 +268,7 @@ async function main() {
   writeFileSync("stop", "");
   const records = [];
   for (const { output, exit } of writers) {
+    // The exit code, and the signal that ended the process.
     assert.deepEqual(await exit, [0, null]);
     records.push(...(await output).trim().split("\n").map(JSON.parse));
   }

@@ -17,9 +17,9 @@ let tokens = 0;
 
 /** Returns the token of a test user. The token is renewed every 8 calls, and sometimes another user signs in. */
 function token() {
-  const present = `dev:${user}?renewal=${Math.floor(tokens++ / 8)}`;
+  const current = `dev:${user}?renewal=${Math.floor(tokens++ / 8)}`;
   if (random() < 0.2) user = choose(["ann", "bob"]);
-  return present;
+  return current;
 }
 
 const journal = new Journal(urls, { token, ordered: name !== "unordered" });

@@ -25,10 +25,10 @@ user = "ann"
 def token():
     """Returns the token of a test user. The token is renewed every 8 calls, and sometimes another user signs in."""
     global user
-    present = f"dev:{user}?renewal={next(tokens) // 8}"
+    current = f"dev:{user}?renewal={next(tokens) // 8}"
     if choices.random() < 0.2:
         user = choices.choice(["ann", "bob"])
-    return present
+    return current
 
 
 @contextlib.contextmanager

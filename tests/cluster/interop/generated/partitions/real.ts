@@ -37,6 +37,7 @@ async function main(): Promise<void> {
   for (const stop of stops) stop();
 
   // The module refuses a key of another partition. Three partitions cannot be used as the nodes of one cluster.
+  // The code is the library's `WRONG_PARTITION`.
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
   await rejects((async () => new Bank(urls.slice(0, 1)).partitions())(), { name: "RangeError" });

@@ -16,8 +16,8 @@ function same(actual: unknown, expected: unknown): void {
   if (left !== right) throw new Error(`${left} is not ${right}`);
 }
 
-/** Returns the type of the error with which a call fails. */
-const typeOf = (call: Promise<unknown>) => call.then(String, (error) => error.type);
+/** Returns the type of the error with which a call fails. If it succeeds instead, returns its result as a string. */
+const errorTypeOf = (call: Promise<unknown>) => call.then(String, (error) => error.type);
 
 /** Uses each hook. `useCommand` returns a pair: the function to call, and its state. */
 function useAll(shop: Shop) {
@@ -36,16 +36,19 @@ function useAll(shop: Shop) {
 
 /** The results of the hooks in each render that has reached the page. */
 const renders: ReturnType<typeof useAll>[] = [];
-/** Returns the results of the latest render. */
 
+/** Returns the results of the latest render. */
 const shown = () => renders[renders.length - 1];
 
 function Probe({ shop }: { shop: Shop }) {
   const results = useAll(shop);
-  useLayoutEffect(() => void renders.push(results));
+  useLayoutEffect(() => {
+    renders.push(results);
+  });
   return null;
 }
 
+/** Waits until `condition` holds, for up to a minute. */
 async function until(condition: () => unknown): Promise<void> {
   for (const end = Date.now() + 60_000; !condition(); ) {
     if (Date.now() > end) throw new Error(`waited in vain for ${condition}: ${JSON.stringify(shown())}`);
@@ -62,14 +65,15 @@ async function checkDates(shop: Shop): Promise<void> {
   const event = { name: "a", times: [new Date(5), null] };
   same(await shop.echo(event), event);
   for (const wrong of [Date.now(), BigInt(Date.now()), new Date(Number.NaN), new Date(-1)]) {
-    same(await typeOf(shop.query.millis({ time: wrong as Date })), "invalid-payload");
+    same(await errorTypeOf(shop.query.millis({ time: wrong as Date })), "invalid-payload");
   }
-  same(await typeOf(shop.query.time({ millis: 8.7e15 })), "large-number");
+  // This time is beyond the range of `Date`.
+  same(await errorTypeOf(shop.query.time({ millis: 8.7e15 })), "large-number");
 }
 
 /**
- * Changes random notes, and compares both hooks with a set. In every render, the items of `usePages` must be the
- * start of some answer of the query `all`.
+ * Adds and removes random notes, which are just numbers, and compares `useLive` and `usePages` with a set as the model.
+ * In every render, the items of `usePages` must be the start of some answer of the query `all`.
  */
 async function checkPages(seed: number): Promise<void> {
   // Random numbers from the seed (the Park-Miller generator).
@@ -88,7 +92,7 @@ async function checkPages(seed: number): Promise<void> {
     const remove = step % 10 === 9 ? [...model].slice(3) : someIds();
     for (const id of add) model.add(id);
     for (const id of remove) model.delete(id);
-    const last = shown().pages.items.at(-1) ?? -1;
+    const lastLoaded = shown().pages.items.at(-1) ?? -1;
     if (below(3) === 0) shown().pages.loadMore();
     await shown().change[0]({ add, remove });
 
@@ -97,24 +101,29 @@ async function checkPages(seed: number): Promise<void> {
     const { items } = shown().pages;
     same([shown().all.data, items], [sorted, sorted.slice(0, items.length)]);
     // The list still reaches as far as before: the first note that is not loaded lies beyond its old end.
-    same((sorted[items.length] ?? Infinity) > last, true);
+    const firstUnloaded = sorted[items.length] ?? Infinity;
+    same(firstUnloaded > lastLoaded, true);
   }
 
   // Load all remaining pages.
-  await until(() => shown().pages.loadMore() ?? shown().pages.isDone);
+  await until(() => {
+    shown().pages.loadMore();
+    return shown().pages.isDone;
+  });
   same(shown().pages.items, shown().all.data);
 
   // Equal queries share one result, and no render has mixed pages from different states.
   const answers = renders.map(({ all }) => `${all.data},`);
   for (const { all, again, pages } of renders.slice(first)) {
     same(all === again, true);
-    same(pages.items.length === 0 || answers.some((answer) => answer.startsWith(`${pages.items},`)), true);
+    const startsSomeAnswer = answers.some((answer) => answer.startsWith(`${pages.items},`));
+    same(pages.items.length === 0 || startsSomeAnswer, true);
   }
 }
 
 /**
  * Renders on the server with old data, and hydrates one part only after live answers have come. React must not
- * complain.
+ * report a mismatch.
  */
 async function checkHydration(url: string): Promise<void> {
   const shop = new Shop(url, { token: "dev:carl" });
@@ -129,6 +138,7 @@ async function checkHydration(url: string): Promise<void> {
     const plain = useLive(shop.live.all).data;
     return `[${data} ${items} ${plain} ${useConnection().isConnected}]`;
   }
+  // Shows the notes twice. `Late` is the second copy, which the browser hydrates later.
   const app = (Late: ComponentType) => (
     <StrictMode>
       <QuorateProvider client={shop}>
@@ -155,7 +165,10 @@ async function checkHydration(url: string): Promise<void> {
   root.unmount();
 }
 
-/** The token of a command comes only after another user has signed in. The command must not run as that user. */
+/**
+ * A command of dora waits for its token, and meanwhile emil signs in. The command must not run as emil. A store holds
+ * the state of one user, and is closed when the user changes.
+ */
 async function checkLateToken(url: string): Promise<void> {
   let token = Promise.resolve("dev:dora");
   const shop = new Shop(url, { token: () => token });
@@ -164,9 +177,9 @@ async function checkLateToken(url: string): Promise<void> {
   await add(1);
 
   token = new Promise((resolve) => setTimeout(resolve, 10, "dev:emil"));
-  const late = typeOf(add(2));
+  const late = errorTypeOf(add(2));
   store.close();
-  same([await late, await typeOf(add(3)), await shop.query.all()], ["other-user", "other-user", []]);
+  same([await late, await errorTypeOf(add(3)), await shop.query.all()], ["other-user", "other-user", []]);
 
   // A new store belongs to the new user.
   await new QuorateStore(shop).run(shop.change, { add: [4], remove: [] });
@@ -209,7 +222,7 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await until(() => !shown().wrapped[1].isPending);
 
   // A refusal reaches both the caller and the state of the hook.
-  same(await typeOf(shown().closed[0]()), "forbidden");
+  same(await errorTypeOf(shown().closed[0]()), "forbidden");
   await until(() => shown().closed[1].error);
 
   await checkPages(seed);

@@ -172,7 +172,9 @@ impl Crates {
         let definition = context.definition(id)?;
         let parts = &definition.path;
         let name = parts.last()?;
-        // Other crates define their items in private modules too, and export them near the root.
+        // The public paths of third-party items are not known, because their JSON is not read. So derive them from the
+        // definition, by dropping its private modules: `core::iter::traits::iterator::Iterator` becomes
+        // `std::iter::Iterator`.
         match parts[0].as_str() {
             "core" | "alloc" | "std" => Some(format!("std::{}::{name}", parts[1])),
             _ if self.paths.contains_key(&definition) => self.paths.get(&definition).cloned(),

@@ -1,8 +1,11 @@
-//! Generates the code that uses one public item.
+//! Generates the code that uses one public item, from rustdoc's JSON. A later release must still compile that code.
 //!
 //! The code consists of independent pieces, most of them a function `f` that only has to compile. For example,
 //! `pub fn len(&self) -> usize` of a type `Map` gives `fn f<'own>(a0: &'own Map) -> usize { <Map>::len(a0) }`.
 //! A piece is `None`, and is left out, if it would have to name something that has no public path.
+//!
+//! A [`Syntax`] prints types, and carries the item that is being used. Its `self_type` replaces `Self`, and its
+//! `elided` replaces elided lifetimes. A *block* is the JSON of an `impl` block.
 
 use std::collections::BTreeMap;
 
@@ -94,10 +97,11 @@ fn read_constant(
     let value_type = Syntax { elided: "'static", ..syntax }.of_type(&constant["type"])?;
     let mut code = function(outer, &format!("() -> {value_type}"), path);
 
-    // Programs store and compare numbers such as error codes, so their values must stay too.
+    // Programs store and compare hex numbers such as error codes, so their values must stay too. The assertion is
+    // outside of `f`, where generic parameters do not exist.
     let value = text(&constant["value"]);
-    let is_code = value.starts_with("0x") && outer.parameters.is_empty();
-    if is_code {
+    let is_hex_number = value.starts_with("0x") && outer.parameters.is_empty();
+    if is_hex_number {
         code += &format!(" assert!({path} == {value});");
     }
     Some(code)
@@ -110,8 +114,8 @@ fn call_function(
     path: &str,
     callee: &Value,
 ) -> Option<String> {
-    let own_generics = syntax.generics(&callee["generics"])?;
-    let mut generics = outer.and(&own_generics);
+    let callee_generics = syntax.generics(&callee["generics"])?;
+    let mut generics = outer.and(&callee_generics);
     let mut output_syntax = syntax;
     let mut parameters = Vec::new();
     let mut arguments = Vec::new();
@@ -119,7 +123,8 @@ fn call_function(
         let input_name = &input[0];
         let input_type = &input[1];
         let mut input_syntax = syntax;
-        // `&self` becomes an ordinary parameter, whose lifetime elision would not give to the result. So name it.
+        // In a method, the result gets the lifetime of `&self` by elision. In the generated function, `&self` is an
+        // ordinary parameter, so that lifetime needs a name.
         let has_elided_lifetime = input_type["borrowed_ref"].get("lifetime") == Some(&Value::Null);
         if input_name == "self" && has_elided_lifetime {
             generics.lifetimes.push("'own".to_owned());
@@ -132,7 +137,8 @@ fn call_function(
     let output = output_syntax.output(&callee["sig"]["output"])?;
     let signature = format!("({}){output}", parameters.join(", "));
 
-    let types = angled(own_generics.parameters.iter().map(|parameter| &parameter.name));
+    // Pass the type parameters on with a turbofish, because they cannot always be inferred.
+    let types = angled(callee_generics.parameters.iter().map(|parameter| &parameter.name));
     let colons = if types.is_empty() { "" } else { "::" };
     let call = format!("{path}{colons}{types}({})", arguments.join(", "));
 
@@ -182,27 +188,42 @@ fn use_inherent_members<'a>(syntax: Syntax<'a>, block: &'a Value) -> Vec<Option<
 
 /// Requires the traits of these `impl` blocks, by returning each type as `impl Trait`.
 ///
-/// Blocks for the same type with the same bounds share a function.
+/// Blocks for the same type with the same bounds share a function. If `Map` implements `Clone` and `Debug`, it is
+/// `fn f<'it>(it: &'it (Map)) -> &'it (impl ?Sized + Clone + Debug) { it }`.
 fn require_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
-    // Maps the code of a function to the traits that replace the `@` in it.
-    let mut traits = BTreeMap::<String, Vec<String>>::new();
-    let mut add = |block: &'a Value| {
-        let ImplHeader { mut generics, owner } = impl_header(syntax, block)?;
-        let bound =
-            implemented_trait(Syntax { self_type: &owner, elided: "'static", ..syntax }, block)?;
-        generics.lifetimes.push("'it".to_owned());
-        let signature = format!("(it: &'it ({owner})) -> &'it (impl ?Sized + @)");
-        traits.entry(function(&generics, &signature, "it")).or_default().push(bound);
-        Some(())
-    };
-    for block in blocks {
-        let name = text(&block["trait"]["path"]).rsplit("::").next().unwrap_or_default();
-        let is_ignored = IGNORED_TRAITS.contains(&name) || block["is_negative"] == true;
-        if block["blanket_impl"].is_null() && !block["trait"].is_null() && !is_ignored {
-            add(block);
+    let mut traits_by_function = BTreeMap::<String, Vec<String>>::new();
+    for &block in blocks {
+        if is_relied_on(block)
+            && let Some(Requirement { function, bound }) = requirement(syntax, block)
+        {
+            traits_by_function.entry(function).or_default().push(bound);
         }
     }
-    traits.into_iter().map(|(code, bounds)| Some(code.replace('@', &bounds.join(" + ")))).collect()
+    let functions = traits_by_function.into_iter();
+    functions.map(|(code, bounds)| Some(code.replace('@', &bounds.join(" + ")))).collect()
+}
+
+/// Returns true if an `impl` block implements a trait that must stay. Blanket and negative implementations need not.
+fn is_relied_on(block: &Value) -> bool {
+    let name = text(&block["trait"]["path"]).rsplit("::").next().unwrap_or_default();
+    let is_ignored = IGNORED_TRAITS.contains(&name) || block["is_negative"] == true;
+    block["blanket_impl"].is_null() && !block["trait"].is_null() && !is_ignored
+}
+
+/// The code that requires the trait of one `impl` block.
+struct Requirement {
+    /// A function with an `@` in the place of the traits.
+    function: String,
+    bound: String,
+}
+
+fn requirement<'a>(syntax: Syntax<'a>, block: &'a Value) -> Option<Requirement> {
+    let ImplHeader { mut generics, owner } = impl_header(syntax, block)?;
+    let bound =
+        implemented_trait(Syntax { self_type: &owner, elided: "'static", ..syntax }, block)?;
+    generics.lifetimes.push("'it".to_owned());
+    let signature = format!("(it: &'it ({owner})) -> &'it (impl ?Sized + @)");
+    Some(Requirement { function: function(&generics, &signature, "it"), bound })
 }
 
 /// Prints the trait of an `impl` block with its associated types, such as `Iterator<Item = u8>`.
@@ -210,6 +231,7 @@ fn implemented_trait<'a>(syntax: Syntax<'a>, block: &'a Value) -> Option<String>
     let mut bound = syntax.path(&block["trait"])?;
     for item in syntax.item.others(&block["items"]) {
         if item.kind() == "assoc_type" && !is_generic(item) {
+            // Add to the arguments of the trait, or open a list of them.
             let start = match bound.strip_suffix('>') {
                 Some(unclosed) => format!("{unclosed}, "),
                 None => format!("{bound}<"),
@@ -255,6 +277,7 @@ fn match_type(syntax: Syntax<'_>, path: &str) -> Option<String> {
 
 /// Generates the arm for a struct or an enum variant. Its body checks the type of each public field.
 fn match_arm(syntax: Syntax<'_>, path: &str, item: Item<'_>) -> Option<String> {
+    // A tuple lists its private fields as null. Its fields are named `0`, `1`, and so on, so one pattern fits both.
     let (field_ids, has_private_fields) = match variant(&item.details()["kind"]) {
         ("tuple", ids) => (ids, list(ids).contains(&Value::Null)),
         (_, named) => (&named["fields"], named["has_stripped_fields"] == true),
@@ -293,7 +316,8 @@ fn use_trait_members(syntax: Syntax<'_>, path: &str) -> Option<Vec<Option<String
     Some(pieces)
 }
 
-/// Returns the type `subject` as `impl Bounds`. Generates nothing if `bounds` has no trait that programs can rely on.
+/// Generates a function that compiles only as long as the type `subject` has these bounds, by returning it as
+/// `impl Bounds`. Generates nothing if `bounds` has no trait that programs can rely on.
 fn rely_on_bounds(
     syntax: Syntax<'_>,
     generics: &Generics,
@@ -302,8 +326,9 @@ fn rely_on_bounds(
 ) -> Option<String> {
     let mut traits = Vec::new();
     for bound in list(bounds) {
+        // This leaves out lifetimes and `?Sized`.
         let is_plain_trait = bound["trait_bound"]["modifier"] == "none";
-        // `Module` implies this bound only with the feature `schema`.
+        // The guest library's trait `Module` implies `Described` only with the feature `schema`.
         let depends_on_feature = bound["trait_bound"]["trait"]["path"] == "Described";
         if is_plain_trait
             && !depends_on_feature
@@ -322,6 +347,9 @@ fn rely_on_bounds(
 /// Implements a trait with all its members. A new required member or a stricter bound breaks this.
 ///
 /// The implementing type `Own` has a parameter for each associated type, so no concrete type has to be found for it.
+/// Its parameter `Any` keeps it generic, so that the supertraits can be assumed in a `where` clause. For example,
+/// `trait T: Send { type A: Clone; }` gives `struct Own<Any, A>(Any, A);` and
+/// `impl<Any, A> T for Own<Any, A> where A: Clone, Self: Send { type A = A; }`.
 fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
     let details = syntax.item.details();
     let trait_generics = syntax.generics(&details["generics"])?;
@@ -339,8 +367,9 @@ fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
                 own_parameters.push(name.to_owned());
                 let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
                 generics.predicates.push(format!("{name}: {bounds}"));
-                let own = syntax.generics(&member["generics"])?;
-                format!("type {name}{} = {name}{}; ", own.declaration(), own.where_clause())
+                let type_generics = syntax.generics(&member["generics"])?;
+                let declaration = type_generics.declaration();
+                format!("type {name}{} = {name}{}; ", declaration, type_generics.where_clause())
             }
             "assoc_const" => {
                 format!("const {name}: {} = panic!(); ", syntax.of_type(&member["type"])?)

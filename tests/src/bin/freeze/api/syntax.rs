@@ -2,6 +2,9 @@
 //!
 //! The strings in the patterns are the variants of the crate `rustdoc-types`. A function returns `None` if
 //! programs cannot name some part, such as the supertrait of a sealed trait.
+//!
+//! [`variant`] splits the JSON of an enum into its name and its content. `{"slice": {"primitive": "u8"}}` has the name
+//! `slice`, and is printed as `[u8]`.
 
 use serde_json::Value;
 
@@ -13,7 +16,8 @@ pub(super) struct Syntax<'a> {
     pub(super) crates: &'a Crates,
     /// Any item of the crate from which the JSON comes. Ids are resolved there.
     pub(super) item: Item<'a>,
-    /// The type that replaces `Self`. If it is empty, `Self::Name` becomes the parameter `Name`.
+    /// The type that replaces `Self`. If it is empty, `Self::Name` is printed as `Name`, for code that has a type
+    /// parameter of that name.
     pub(super) self_type: &'a str,
     /// The lifetime that replaces an elided one. If it is empty, lifetimes stay elided.
     pub(super) elided: &'a str,
@@ -141,9 +145,11 @@ impl Syntax<'_> {
     fn associated_type(self, path: &Value) -> Option<String> {
         let owner = self.of_type(&path["self_type"])?;
         let name = text(&path["name"]).to_owned() + &self.arguments(&path["args"])?;
+        let names_no_trait = text(&path["trait"]["path"]).is_empty();
+        // The owner is empty if it is `Self`, and `self_type` is empty.
         if owner.is_empty() {
             Some(name)
-        } else if text(&path["trait"]["path"]).is_empty() {
+        } else if names_no_trait {
             Some(format!("{owner}::{name}"))
         } else {
             Some(format!("<{owner} as {}>::{name}", self.path(&path["trait"])?))
@@ -158,6 +164,7 @@ impl Syntax<'_> {
         Some(format!(" -> {}", self.of_type(json)?))
     }
 
+    /// Prints a lifetime. An elided one, which is null or `'_`, is replaced as [`Self::elided`] says.
     fn lifetime(self, json: &Value) -> String {
         match text(json) {
             "" | "'_" if !self.elided.is_empty() => self.elided.to_owned(),
@@ -190,6 +197,7 @@ impl Syntax<'_> {
         })
     }
 
+    /// Prints one generic argument: a lifetime, a type or a constant.
     fn argument(self, json: &Value) -> Option<String> {
         match variant(json) {
             ("lifetime", name) => Some(self.lifetime(name)),
@@ -233,30 +241,8 @@ impl Syntax<'_> {
     pub(super) fn generics(self, json: &Value) -> Option<Generics> {
         let mut generics = Generics::default();
         for parameter in list(&json["params"]) {
-            let name = text(&parameter["name"]);
-            let (kind, details) = variant(&parameter["kind"]);
-            let bounds = match kind {
-                "lifetime" => {
-                    generics.lifetimes.push(name.to_owned());
-                    list(&details["outlives"]).iter().map(text).collect::<Vec<_>>().join(" + ")
-                }
-                "const" => {
-                    let declaration = format!("const {name}: {}", self.of_type(&details["type"])?);
-                    generics.parameters.push(Parameter { name: name.to_owned(), declaration });
-                    continue;
-                }
-                // Rustdoc lists an argument of the type `impl Trait` as a parameter too.
-                _ if details["is_synthetic"] == true => continue,
-                _ => {
-                    generics.add_type(name);
-                    self.bounds(&details["bounds"])?
-                }
-            };
-            if !bounds.is_empty() {
-                generics.predicates.push(format!("{name}: {bounds}"));
-            }
+            self.add_parameter(&mut generics, parameter)?;
         }
-
         for (_, predicate) in list(&json["where_predicates"]).iter().map(variant) {
             let subject = self.of_type(&predicate["type"])?;
             let bounds = self.bounds(&predicate["bounds"])?;
@@ -264,9 +250,35 @@ impl Syntax<'_> {
         }
         Some(generics)
     }
+
+    /// Adds a parameter to `generics`, and its bounds as a predicate. Returns `None` if it cannot be printed.
+    fn add_parameter(self, generics: &mut Generics, parameter: &Value) -> Option<()> {
+        let name = text(&parameter["name"]);
+        let bounds = match variant(&parameter["kind"]) {
+            ("lifetime", details) => {
+                generics.lifetimes.push(name.to_owned());
+                list(&details["outlives"]).iter().map(text).collect::<Vec<_>>().join(" + ")
+            }
+            ("const", details) => {
+                let declaration = format!("const {name}: {}", self.of_type(&details["type"])?);
+                generics.parameters.push(Parameter { name: name.to_owned(), declaration });
+                String::new()
+            }
+            // Rustdoc lists an argument of the type `impl Trait` as a parameter too.
+            (_, details) if details["is_synthetic"] == true => String::new(),
+            (_, details) => {
+                generics.add_type(name);
+                self.bounds(&details["bounds"])?
+            }
+        };
+        if !bounds.is_empty() {
+            generics.predicates.push(format!("{name}: {bounds}"));
+        }
+        Some(())
+    }
 }
 
-/// Prints `for<'a> `, or nothing.
+/// Prints the `for<'a> ` of a higher-ranked bound or function pointer, or nothing if `json` has no such lifetimes.
 fn binder(json: &Value) -> String {
     let parameters = list(&json["generic_params"]);
     let names: Vec<_> =

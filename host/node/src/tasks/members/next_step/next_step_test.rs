@@ -1,6 +1,13 @@
+//! Runs `next_step` on a model of a cluster, until the members match the plan.
+
 use proptest::prelude::*;
 
 use super::*;
+
+/// The time in the model, which never advances.
+const NOW_US: u64 = 5;
+/// The deadline of each new node. It is after [`NOW_US`], so no invitation expires.
+const JOIN_UNTIL_US: u64 = 10;
 
 /// A cluster without Raft: each step takes effect at once.
 #[derive(Debug, Clone)]
@@ -34,10 +41,10 @@ impl Model {
         }
     }
 
-    /// Adds a learner that has the whole log.
+    /// Adds a learner that has the whole log and replaces the node `replaces`, or `NOBODY`. Returns its id.
     fn join(&mut self, replaces: NodeId) -> NodeId {
         let node = self.plan.next_node;
-        let planned = PlannedMember { join_key: [1; 32], join_until_us: 10, replaces };
+        let planned = PlannedMember { join_key: [1; 32], join_until_us: JOIN_UNTIL_US, replaces };
         self.plan.members.insert(node, planned);
         self.plan.next_node += 1;
         self.members.insert(node, Member::default());
@@ -61,7 +68,7 @@ impl Model {
                 .filter(|node| !self.behind.contains(node))
                 .collect(),
             behind: BTreeMap::new(),
-            now_us: 5,
+            now_us: NOW_US,
         })
     }
 
@@ -69,7 +76,7 @@ impl Model {
         Voters::new(vec![self.voters.clone()]).is_quorum(|node| !self.silent.contains(node))
     }
 
-    /// Takes steps until there is none. Returns their number.
+    /// Takes steps until there is none, and checks that each one is safe. Returns their number.
     fn settle(&mut self) -> usize {
         for taken in 0..50 {
             let Some(step) = self.next_step() else {
@@ -144,6 +151,7 @@ fn the_replacement_of_a_replacement_takes_over_its_task() {
 fn the_leader_stays_if_its_replacement_dies() {
     let mut cluster = Model::new(3);
     let new = cluster.join(1);
+    // The replacement gets its vote while the leader still has its own. Then it dies.
     let voters = MembershipChange::SetVoters([1, 2, 3, new].into());
     assert_eq!(cluster.next_step(), Some(Step::ChangeMembership(voters)));
     cluster.voters.insert(new);
@@ -156,11 +164,12 @@ fn the_leader_stays_if_its_replacement_dies() {
 #[test]
 fn a_cluster_grows_by_pairs_and_shrinks_again() {
     let mut cluster = Model::new(1);
-    cluster.join(0);
+    // A new node stays a learner, a *spare*, as long as its vote would make the number of voters even.
+    cluster.join(NOBODY);
     assert_eq!(cluster.voters_after_all_steps(), [1]);
-    cluster.join(0);
+    cluster.join(NOBODY);
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, 3]);
-    cluster.join(0);
+    cluster.join(NOBODY);
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, 3]);
     // The spare node replaces one that leaves.
     cluster.plan.members.remove(&2);
@@ -195,12 +204,13 @@ fn the_leader_transfers_leadership_before_it_leaves() {
 fn voters_change_only_if_majorities_answer() {
     let mut cluster = Model::new(3);
     let new = cluster.join(3);
+    // A silent node gets no vote.
     cluster.silent.insert(new);
     assert_eq!(cluster.next_step(), None);
     cluster.silent = [2].into();
-    // Two of {1, 2, 4} answer, and two of {1, 2, 3}.
+    // Now only node 2 is silent. Two of the old voters {1, 2, 3} answer, and two of the new ones {1, 2, 4}.
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, new]);
-    // Without node 4, only one of two voters would answer.
+    // The new node cannot leave again: of the remaining voters {1, 2}, only one would answer.
     cluster.plan.members.remove(&new);
     assert_eq!(cluster.next_step(), None);
 }
@@ -218,10 +228,12 @@ proptest! {
             let planned: Vec<NodeId> = cluster.plan.members.keys().copied().collect();
             let node = planned[index.index(planned.len())];
             match kind {
-                0 => drop(cluster.join(0)),
+                // An additional node joins.
+                0 => drop(cluster.join(NOBODY)),
+                // A voter gets a replacement.
                 1 if cluster.voters.contains(&node) => drop(cluster.join(node)),
+                // A node is removed. Like the admin API, refuse this if no majority of the other voters answers.
                 2 => {
-                    // The admin API refuses to remove a voter if the others are no majority.
                     let mut next = cluster.clone();
                     next.plan.members.remove(&node);
                     next.voters.retain(|voter| next.plan.members.contains_key(voter));
@@ -229,12 +241,14 @@ proptest! {
                         cluster.plan.members.remove(&node);
                     }
                 }
+                // A follower falls silent, unless that costs the majority.
                 3 if node != cluster.leader => {
                     cluster.silent.insert(node);
                     if !cluster.has_quorum() {
                         cluster.silent.remove(&node);
                     }
                 }
+                // A node answers again.
                 _ => drop(cluster.silent.remove(&node)),
             }
             cluster.settle();
@@ -244,7 +258,7 @@ proptest! {
         let members: Vec<NodeId> = cluster.members.keys().copied().collect();
         let planned: Vec<NodeId> = cluster.plan.members.keys().copied().collect();
         prop_assert_eq!(members, planned);
-        // At most one node is a spare.
+        // At most one member has no vote.
         prop_assert!(cluster.voters.len() + 1 >= cluster.members.len());
     }
 }
