@@ -35,7 +35,7 @@ impl Sources {
     }
 }
 
-/// One cluster in the file of services.
+/// A cluster in the file of services.
 #[derive(Debug)]
 pub(crate) struct ListedCluster {
     pub(crate) place: Place,

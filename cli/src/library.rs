@@ -55,7 +55,7 @@ struct Manifest {
     sdk: Option<Version>,
     /// The version of QuickJS. Only a module in TypeScript has it.
     quickjs: Option<String>,
-    /// Whether the module refuses unknown fields. `None` if its author has not chosen.
+    /// True if the module refuses unknown fields. `None` if its author has not chosen.
     strict: Option<bool>,
 }
 

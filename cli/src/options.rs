@@ -36,7 +36,7 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "QUORATE_SERVICES", value_name = "FILE")]
     #[arg(hide_env_values = true)]
     pub(crate) services: Option<PathBuf>,
-    // Whether a flag, a variable or a default has set the options above.
+    // The source of each option above: a flag, a variable or a default.
     #[arg(skip)]
     pub(crate) sources: Sources,
     /// Format of results and errors; JSON has ids and indexes as strings

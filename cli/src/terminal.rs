@@ -1,4 +1,4 @@
-//! How the commands of the CLI talk to their user: input, output, confirmations, progress bars and signals.
+//! The dialog of the CLI with its user: input, output, confirmations, progress bars and signals.
 
 pub(crate) mod confirm;
 pub(crate) mod dialog;

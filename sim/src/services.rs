@@ -120,7 +120,7 @@ pub struct StoppedPair {
     pub to: Peer,
     /// The sequence number of the first waiting message, from 1.
     pub next: u64,
-    /// How many messages wait.
+    /// The number of waiting messages.
     pub waiting: u64,
     /// The reason, as `quorate service list` shows it.
     pub reason: String,

@@ -15,7 +15,7 @@ use crate::http::Connector;
 use crate::tunnel::TunnelTransport;
 use crate::{CliError, Exit, Identity, Result, Slug};
 
-/// One cluster, and the way in which this process reaches it. Creating the value opens no connection.
+/// A cluster, and the way in which this process reaches it. Creating the value opens no connection.
 ///
 /// Other files add its methods by topic: `leader.rs` and `any_node.rs` send requests, `discovery.rs` and
 /// `survey.rs` find the members, and `place.rs` checks its place in a service.

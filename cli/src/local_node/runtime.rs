@@ -9,7 +9,7 @@ use quorate_runtime::drive::Driver;
 
 use crate::error::{CliError, Result};
 
-/// How long to wait for blocking tasks once the nodes have stopped. Without a limit, a snapshot that is being written
+/// The time to wait for blocking tasks once the nodes have stopped. Without a limit, a snapshot that is being written
 /// could delay the exit by minutes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 

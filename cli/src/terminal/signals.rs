@@ -14,7 +14,7 @@ pub(crate) struct Signals {
     terminate: Signal,
     /// `None` if the process ignores SIGHUP, as under `nohup`.
     hangup: Option<Signal>,
-    /// Whether the process had a terminal when it began to listen.
+    /// True if the process had a terminal when it began to listen.
     had_terminal: bool,
 }
 

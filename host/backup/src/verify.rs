@@ -20,7 +20,7 @@ use crate::scratch::Host;
 /// Number of objects that are read at the same time. Each has up to 17 MiB.
 const PARALLEL_OBJECTS: usize = 8;
 
-/// How much of an archive to verify.
+/// The extent of a verification.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
     /// Check every snapshot of every timeline with its log, and not only the newest one.

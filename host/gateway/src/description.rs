@@ -26,7 +26,7 @@ pub struct Description {
     pub codec: String,
     /// The types of the module's payloads, if the module has a schema.
     pub schema: Option<Value>,
-    /// Which partition of its service the cluster is, such as 2 of 4, if that has been set.
+    /// The position of the cluster in its service, such as 2 of 4, if that has been set.
     pub place: Option<Place>,
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]

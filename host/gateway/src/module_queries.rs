@@ -50,7 +50,7 @@ pub enum Asker {
     Visitor,
 }
 
-/// Whether a batch records the keys that its queries read.
+/// Says whether a batch records the keys that its queries read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Recording {
     Off,

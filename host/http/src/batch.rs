@@ -81,7 +81,7 @@ struct Batch {
     sender: Sender,
     /// The header `Quorate-Session`.
     session: Option<HeaderValue>,
-    /// Who may have sent these commands before: the client, or also a browser or proxy.
+    /// The possible senders of earlier attempts: the client, or also a browser or proxy.
     earlier_sender: EarlierSender,
     _permits: RequestPermits,
 }

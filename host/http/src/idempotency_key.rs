@@ -17,7 +17,7 @@ pub(crate) struct IdempotencyKey {
     /// The key as the client must send it to repeat the command.
     pub(crate) text: String,
     pub(crate) hash: [u8; 16],
-    /// How long the cluster keeps the response.
+    /// The time for which the cluster keeps the response.
     pub(crate) lifetime: KeyLifetime,
 }
 

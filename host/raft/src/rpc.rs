@@ -436,7 +436,7 @@ pub struct Introduction {
     pub node_name: String,
     /// Ids and addresses of the nodes that are configured to form the cluster.
     pub peers: BTreeMap<NodeId, String>,
-    /// How much of its log the asking node has acknowledged to the answering node. If the asking node has less now, its
+    /// The part of its log that the asking node has acknowledged to the other one. If the asking node has less now, its
     /// data directory is an older copy.
     pub held: DurableLogEnd,
     /// The asking node was removed from the cluster.

@@ -31,7 +31,7 @@ pub struct Options<'a> {
 #[derive(Debug)]
 pub struct StartedRaft {
     pub consensus: Consensus,
-    /// What the network has learned about the other nodes.
+    /// The facts that the network has learned about the other nodes.
     pub peers: Peers,
     pub apply_thread: TaskHandle,
     /// Stops the loop that runs on `apply_thread`.

@@ -15,9 +15,9 @@ pub(crate) type DataPath = String;
 pub struct DataChange {
     /// The path of the data: a collection or a kind of timers, and the fields in it, as in `cards.remark`.
     pub place: String,
-    /// What would happen to the data.
+    /// The effect on the data.
     pub text: String,
-    /// How the module's author can avoid it.
+    /// Advice for the module's author on avoiding this effect.
     pub remedy: String,
 }
 

@@ -90,7 +90,7 @@ pub enum ClientMessage {
     Query {
         /// Number that the answer repeats.
         correlation: u64,
-        /// Whether the answer may come from stale data.
+        /// Says whether the answer may come from stale data.
         consistency: Consistency,
         /// Query for the module, at most
         /// [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX) bytes.
@@ -150,7 +150,7 @@ pub struct ReceivedRequest {
 }
 
 byte_enum! {
-    /// Whether the answer to a query may come from stale data.
+    /// Says whether the answer to a query may come from stale data.
     #[derive(Default)]
     pub enum Consistency as "consistency" {
         /// The answer includes every command that was acknowledged before the query was sent. Only

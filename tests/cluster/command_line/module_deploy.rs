@@ -95,7 +95,7 @@ struct Response {
     index: u64,
     /// The version of the module that has run the command.
     version: u8,
-    /// How often the module has counted the name.
+    /// The number of times that the module has counted the name.
     count: u64,
 }
 

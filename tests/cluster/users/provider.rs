@@ -112,7 +112,7 @@ impl Key {
 struct State {
     /// `None` while the provider is down.
     keys: Option<Value>,
-    /// How often the keys were fetched.
+    /// The number of times that the keys were fetched.
     key_requests: usize,
 }
 

@@ -22,7 +22,7 @@ const ENDLESS: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) struct ProgressWatch<'a> {
     pub(super) dialog: &'a dyn Dialog,
     pub(super) deadline: MovableDeadline,
-    /// How long to wait for the next sign of progress.
+    /// The time to wait for the next sign of progress.
     pub(super) patience: Duration,
 }
 

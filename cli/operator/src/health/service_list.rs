@@ -9,7 +9,7 @@ use super::nodes::describe_module;
 use super::report::ClusterReport;
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
-/// One cluster in the file of services.
+/// A cluster in the file of services.
 #[derive(Debug)]
 pub struct ListedPartition {
     /// The position in its service, such as `bank 2 of 4`.

@@ -45,7 +45,7 @@ struct ImportState {
     done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,
-    /// How often the next command was refused. This number is part of its idempotency key, because the cluster would
+    /// The number of refusals of the next command. It is part of its idempotency key, because the cluster would
     /// answer the same key with the stored refusal.
     refusals: u32,
     pending: Option<PendingCommand>,

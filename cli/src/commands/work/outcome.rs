@@ -1,4 +1,4 @@
-//! How a job of `quorate work` ends. A shell command or a webhook gives a [`WorkResult`]. The worker reports it, and
+//! The end of a `quorate work` job. A shell command or a webhook gives a [`WorkResult`]. The worker reports it, and
 //! the module's response decides the [`JobEnd`], which the worker prints.
 
 use quorate_operator::escape::one_line;
@@ -27,7 +27,7 @@ pub(super) enum WorkResult {
 /// The end of an attempt, as the user sees it.
 pub(super) struct JobEnd {
     pub(super) outcome: JobOutcome,
-    /// Why the attempt has failed, or why the module could not use its result yet.
+    /// The reason why the attempt has failed, or why the module could not use its result yet.
     pub(super) error: Option<String>,
 }
 

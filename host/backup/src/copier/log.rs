@@ -39,7 +39,7 @@ pub(super) enum Ending {
     Diverged(String),
 }
 
-/// What to do after a round.
+/// The next step after a round.
 enum Next {
     /// More entries are waiting.
     RepeatAtOnce,

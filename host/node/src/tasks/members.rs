@@ -45,7 +45,7 @@ pub struct Members {
     pub(crate) node: NodeContext,
     /// The addresses that members have announced. They may be newer than those in the membership.
     pub(crate) announced: AnnouncedAddresses,
-    /// How much of the log each member has acknowledged.
+    /// The part of the log that each member has acknowledged.
     pub(crate) acknowledged: Acknowledged,
     /// The commit index of this leader one [`PAUSE`] ago. A learner that has reached it counts as caught up. `None`
     /// unless this node leads, and has committed an entry in its term.

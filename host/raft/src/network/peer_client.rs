@@ -58,7 +58,7 @@ pub struct Network {
 pub struct Peers {
     /// The clock and the disk space that each peer has reported.
     pub reports: PeerReports,
-    /// How much of the log each peer has acknowledged.
+    /// The part of the log that each peer has acknowledged.
     pub acknowledged: Acknowledged,
     /// Answers to the vote requests of this node.
     pub votes: Votes,

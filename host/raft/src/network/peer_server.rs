@@ -83,7 +83,7 @@ pub struct PeerServiceDeps {
     pub metrics: Arc<Metrics>,
     /// This node's description of itself. The fields that can change are filled in for each call.
     pub introduction: Introduction,
-    /// How much of the log each peer has acknowledged to this node.
+    /// The part of the log that each peer has acknowledged to this node.
     pub acknowledged: Acknowledged,
     pub announced: AnnouncedAddresses,
     pub other_cluster: OtherCluster,

@@ -35,7 +35,7 @@ pub trait Converter {
     fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String>;
 }
 
-/// How the receiver has treated the examples of one type. Each description is that of the first
+/// The receiver's treatment of the examples of one type. Each description is that of the first
 /// example that had the problem.
 #[derive(Debug, Default)]
 pub(super) struct Trial {

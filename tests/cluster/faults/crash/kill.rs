@@ -13,9 +13,9 @@ use rand_core::{Rng, SeedableRng};
 use super::load::{Load, cluster};
 use super::votes::Votes;
 
-/// How often one node is killed.
+/// The number of times that one node is killed.
 const KILLS_OF_ONE: u32 = 30;
-/// How often all nodes are killed together.
+/// The number of times that all nodes are killed together.
 const KILLS_OF_ALL: u32 = 25;
 /// After this many kills, commands must have been acknowledged.
 const KILLS_WITHOUT_PROGRESS: u32 = 5;

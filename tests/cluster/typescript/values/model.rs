@@ -59,7 +59,7 @@ struct Table {
     value_type: Type,
     /// The position of the unique index in [`INDEXES`]. If it is out of range, no index is unique.
     unique_index: usize,
-    /// Whether rows have the record `tags`. The library in TypeScript handles such rows, and the runtime's code in C
+    /// True if rows have the record `tags`. The library in TypeScript handles such rows, and the runtime's code in C
     /// handles simpler ones. So the test covers both.
     has_tags: bool,
     /// The rows by their encoded key.

@@ -52,7 +52,7 @@ pub(super) struct Verdict {
     /// `None` if the module has no function for the check. Also `None` if its activation fails in the first step: the
     /// real activation then reports the reason.
     pub(super) data: Option<DataCheckReport>,
-    /// How long commands would wait during the activation, and its number of steps.
+    /// The time that commands would wait during the activation, and its number of steps.
     pub(super) pause: ExpectedPause,
 }
 
