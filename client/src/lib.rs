@@ -81,6 +81,8 @@ pub use quorate_zmtp::curve;
 pub use quorate_zmtp::tcp::connect_tcp;
 pub use randomness::{OsRandomness, Randomness, SeededRandomness};
 pub use requests::{ServerRequest, ServerRequests};
+#[doc(hidden)]
+pub use transport::PlainNodeTransport;
 pub use transport::{CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport};
 #[cfg(feature = "typed")]
 pub use typed::TypedCallError;

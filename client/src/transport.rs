@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
 pub use curve::CurveTransport;
-pub use plain::PlainTransport;
+pub use plain::{PlainNodeTransport, PlainTransport};
 pub use zmq::ZmqTransport;
 
 use crate::TransportError;

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt as _, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Output};
 
+use quorate_client::{PlainTransport, Transport as _};
 use quorate_core::snapshot::{SeekableSource, SnapshotDecoder};
 use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, DEADLINE, Settings, wait_for, wait_until};
@@ -35,6 +36,29 @@ fn fails(command: &mut Command, code: i32) -> String {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{command:?}: {errors}");
     errors
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_stay_ready_and_answer_calls_while_the_leader_is_full() {
+    let gateway = "connections-max = 4".to_owned();
+    let settings = Settings { gateway, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let mut connections = Vec::new();
+    while let Ok(connection) = PlainTransport.connect(cluster.endpoint(leader)).await {
+        connections.push(connection);
+    }
+    assert!((1..=4).contains(&connections.len()));
+
+    let (_, checks) = cluster.get(leader, "/readyz?verbose").await.unwrap();
+    assert!(checks.starts_with("[!]new clients are refused"), "{checks}");
+    for node in cluster.ids() {
+        let (code, checks) = cluster.get(node, "/readyz").await.unwrap();
+        assert_eq!(code, 200, "{node}: {checks}");
+        let command = r#"{"key":"a","value":"1"}"#;
+        let (code, body) = cluster.post(node, "/v1/call/set", "", command).await.unwrap();
+        assert_eq!(code, 200, "{node}: {body}");
+    }
 }
 
 #[tokio::test]

@@ -24,8 +24,12 @@ pub struct Config {
     /// memory because of [`inbound_bytes_total`](Self::inbound_bytes_total). Default: 5 s.
     pub contended_frame_timeout: Duration,
     /// Connections of the server, including those in their handshake. The server closes further
-    /// connections at once. Default: 10 000.
+    /// connections. Default: 10 000.
     pub connections: usize,
+    /// Further connections that only *siblings* get: other servers of the same cluster. A sibling
+    /// connects with the server's own key, or says that it is one if the server has no key. Any other
+    /// peer loses such a connection at the end of its handshake. Default: 0.
+    pub sibling_connections: usize,
     /// Connections without a key from one address, or from one /64 network with IPv6, including
     /// those in their handshake. The server closes further connections at once, so that one host
     /// cannot use up all [`connections`](Self::connections). Loopback addresses have no limit,
@@ -74,6 +78,7 @@ impl Default for Config {
             frame_timeout: Duration::from_secs(30),
             contended_frame_timeout: Duration::from_secs(5),
             connections: 10_000,
+            sibling_connections: 0,
             connections_per_address: 1000,
             outbound_bytes: 8 << 20,
             outbound_bytes_total: 512 << 20,
@@ -139,6 +144,7 @@ impl Config {
             ("handshake_command_bytes", self.handshake_command_bytes, 512..=1 << 20),
             ("payload_bytes", self.payload_bytes, 1..=GIB),
             ("connections", self.connections, 1..=1 << 20),
+            ("sibling_connections", self.sibling_connections, 0..=1 << 20),
             ("connections_per_address", self.connections_per_address, 1..=1 << 20),
             ("outbound_bytes", self.outbound_bytes, 1 << 10..=GIB),
             ("outbound_bytes_total", self.outbound_bytes_total, 1 << 10..=1 << 40),

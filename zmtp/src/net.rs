@@ -25,11 +25,18 @@ use std::{
     sync::{Arc, atomic::AtomicUsize},
 };
 
-use tokio::sync::{Semaphore, watch};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::Instant,
+};
+use tracing::warn;
 
 use self::outboxes::Outboxes;
 use crate::{
-    addresses::AddressCounts, codec::ServerSecurity, config::Config, counters::ServerCounters,
+    addresses::AddressCounts,
+    codec::ServerSecurity,
+    config::Config,
+    counters::{ConnectionRefusal, ServerCounters},
     rate_limit::RateLimit,
 };
 
@@ -43,8 +50,10 @@ struct ServerState {
     local_address: SocketAddr,
     is_shutting_down: watch::Sender<bool>,
     /// Has a permit for each connection, and one for the task that accepts them. When all permits
-    /// are free, the server has shut down.
+    /// are free, here and in `sibling_slots`, the server has shut down.
     slots: Arc<Semaphore>,
+    /// Has a permit for each of [`Config::sibling_connections`]. Used only while `slots` has none.
+    sibling_slots: Arc<Semaphore>,
     addresses: Arc<AddressCounts>,
     /// Has a permit for each byte of [`Config::inbound_bytes_total`].
     inbound_budget: Arc<Semaphore>,
@@ -54,6 +63,15 @@ struct ServerState {
 }
 
 impl ServerState {
+    /// Counts and logs a connection that is closed because of [`Config::connections`].
+    fn report_full(&self, remote: SocketAddr) {
+        self.counters.count_refusal(ConnectionRefusal::Full);
+        if let Some(dropped) = self.log_limit.admit(Instant::now()) {
+            let connections = self.config.connections;
+            warn!(%remote, connections, dropped, "connection refused: too many connections");
+        }
+    }
+
     /// Waits for the beginning of a shutdown. Cancel-safe.
     async fn shutdown_begins(&self) {
         // Fails only if the sender is dropped, and that is a field of `self`.

@@ -30,10 +30,32 @@ impl Transport for PlainTransport {
     }
 }
 
+/// Like [`PlainTransport`], for a node that connects to its leader. It may use the connections that the leader
+/// reserves for nodes. Not part of the public API.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct PlainNodeTransport;
+
+impl Transport for PlainNodeTransport {
+    fn connect(&self, endpoint: String) -> Connecting {
+        connect_with(endpoint, |address| async move {
+            let connection = open_with(&address, PlainClientHandshake::start_as_sibling).await?;
+            Ok(connection.start())
+        })
+    }
+}
+
 /// Connects to `address`, which has the form `host:port`, and completes the handshake.
 pub(super) async fn open(address: &str) -> io::Result<ZmtpConnection> {
+    open_with(address, PlainClientHandshake::start).await
+}
+
+async fn open_with(
+    address: &str,
+    start: fn(usize, &mut BytesMut) -> PlainClientHandshake,
+) -> io::Result<ZmtpConnection> {
     let mut output = BytesMut::new();
-    let mut handshake = PlainClientHandshake::start(FRAME_BYTES_MAX, &mut output);
+    let mut handshake = start(FRAME_BYTES_MAX, &mut output);
     ZmtpConnection::open(address, output, move |input, output| handshake.advance(input, output))
         .await
 }

@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
+use quorate_client::{
+    CurveTransport, NodeConnection, PlainNodeTransport, Transport, TransportError,
+};
 use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::local_connections::LocalConnection;
@@ -146,7 +148,7 @@ fn open_socket(cluster: &Cluster, endpoint: String) -> Connecting {
     match cluster.key.as_ref().and_then(|current_key| current_key()) {
         // All nodes have the same key, so it is also the key of the server.
         Some(key) => CurveTransport::new(key.public_key(), key).connect(endpoint),
-        None => PlainTransport.connect(endpoint),
+        None => PlainNodeTransport.connect(endpoint),
     }
 }
 

@@ -95,7 +95,7 @@ impl Node {
         let raft_address = incoming.address();
         let proxy = listeners.leader_proxy()?;
         let connections = ConnectionLimits::reserve(&config);
-        let (zmtp_server, connection_events) = listeners.clients(connections.clients)?;
+        let (zmtp_server, connection_events) = listeners.clients(connections)?;
         let client_address = zmtp_server.local_address();
         // The gateway has one queue for the events of all clients: those on a socket, and those in this process.
         let (event_sender, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);

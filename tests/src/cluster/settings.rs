@@ -20,6 +20,8 @@ pub struct Settings {
     pub genesis: String,
     /// More lines for the table `[raft]`.
     pub raft: String,
+    /// More lines for the table `[gateway]`.
+    pub gateway: String,
     /// More tables for each node, such as `[users]`.
     pub tables: String,
     pub profile: Profile,
@@ -54,6 +56,7 @@ impl Default for Settings {
             module: "kv".to_owned(),
             genesis: String::new(),
             raft: String::new(),
+            gateway: String::new(),
             tables: String::new(),
             profile: Profile::current(),
             binary: None,
@@ -127,6 +130,7 @@ election-timeout = "{shortest}..{longest}"
 
 [gateway]
 accept-version-1 = {version_1}
+{gateway}
 
 [genesis]
 module = '{module}'
@@ -140,6 +144,7 @@ module = '{module}'
         heartbeat = milliseconds(settings.heartbeat_interval),
         version_1 = settings.accept_version_1,
         module = settings.module,
+        gateway = settings.gateway,
         genesis = settings.genesis,
         raft_lines = settings.raft,
         tables = settings.tables,

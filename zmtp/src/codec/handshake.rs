@@ -19,6 +19,8 @@ use super::{
 use crate::config::Config;
 
 const IDENTITY_BYTES_MAX: usize = 255;
+/// Name of the property with which a peer without encryption says that it is a sibling. Its value is empty.
+pub(super) const SIBLING_PROPERTY: &[u8] = b"X-Quorate-Sibling";
 
 /// Socket type of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,10 +33,10 @@ pub enum PeerType {
 }
 
 impl PeerType {
-    /// Reads the peer's properties. Also returns the server's own ones, which depend on them: a
+    /// Reads the peer's socket type. Also returns the server's own properties, which depend on it: a
     /// CLIENT accepts only a SERVER, and a DEALER accepts a ROUTER but no SERVER.
-    fn negotiate(metadata: Bytes) -> Result<(Self, &'static [u8]), ProtocolError> {
-        match &socket_type(metadata)?[..] {
+    fn negotiate(properties: &Properties) -> Result<(Self, &'static [u8]), ProtocolError> {
+        match &properties.socket_type[..] {
             b"CLIENT" => Ok((Self::Client, b"\x0bSocket-Type\0\0\0\x06SERVER")),
             b"DEALER" => Ok((Self::Dealer, b"\x0bSocket-Type\0\0\0\x06ROUTER")),
             other => Err(ProtocolError::UnsupportedSocketType { name: printable(other) }),
@@ -72,6 +74,8 @@ pub struct ConnectedPeer {
     pub peer_type: PeerType,
     /// CURVE key of the peer. `None` for a connection without encryption.
     pub key: Option<PublicKey>,
+    /// True for another server of the same cluster; see [`Config::sibling_connections`].
+    pub is_sibling: bool,
     /// Encoder for messages to the peer.
     pub encoder: TrafficEncoder,
     /// Decoder for messages from the peer.
@@ -146,11 +150,14 @@ impl Handshake {
         while let Some(command) = self.frames.decode_command(input)? {
             match (&self.stage, &command.name[..]) {
                 (Stage::Ready, b"READY") => {
-                    let (peer_type, metadata) = PeerType::negotiate(command.data)?;
+                    let properties = Properties::parse(command.data)?;
+                    let (peer_type, metadata) = PeerType::negotiate(&properties)?;
                     encode_command(b"READY", metadata, output);
                     return Ok(Some(ConnectedPeer {
                         peer_type,
                         key: None,
+                        // If the servers have a key, only that key proves a sibling.
+                        is_sibling: properties.claims_sibling && self.security.keys.is_empty(),
                         encoder: TrafficEncoder::default(),
                         decoder: TrafficDecoder::new(peer_type, self.payload_bytes_max),
                     }));
@@ -161,12 +168,16 @@ impl Handshake {
                 }
                 (Stage::Initiate(welcomed), b"INITIATE") => {
                     let client = welcomed.initiate(&command.data, &self.security.clients)?;
-                    let (peer_type, metadata) = PeerType::negotiate(client.metadata.clone())?;
+                    let properties = Properties::parse(client.metadata.clone())?;
+                    let (peer_type, metadata) = PeerType::negotiate(&properties)?;
+                    let is_sibling =
+                        self.security.keys.iter().any(|own| own.public_key() == client.key);
                     let key = Some(client.key);
                     let (sealer, opener) = client.complete(metadata, output);
                     return Ok(Some(ConnectedPeer {
                         peer_type,
                         key,
+                        is_sibling,
                         encoder: TrafficEncoder::encrypted(sealer),
                         decoder: TrafficDecoder::encrypted(
                             peer_type,
@@ -182,27 +193,37 @@ impl Handshake {
     }
 }
 
-/// Returns the Socket-Type from the properties of a READY command.
-///
-/// The other properties are checked and then ignored, also the Identity: the server assigns its own
-/// [`RoutingId`](crate::RoutingId).
-fn socket_type(mut properties: Bytes) -> Result<Bytes, ProtocolError> {
-    let mut names = Vec::<Bytes>::new();
-    let mut socket_type = None;
-    while !properties.is_empty() {
-        let (name, value) = take_property(&mut properties)?;
-        // The limit for the command keeps this list short.
-        if names.iter().any(|known| known.eq_ignore_ascii_case(&name)) {
-            return Err(ProtocolError::DuplicateProperty { name: printable(&name) });
+/// The properties of a READY command that the server uses.
+struct Properties {
+    socket_type: Bytes,
+    /// The peer has sent [`SIBLING_PROPERTY`].
+    claims_sibling: bool,
+}
+
+impl Properties {
+    /// The other properties are checked and then ignored, also the Identity: the server assigns its own
+    /// [`RoutingId`](crate::RoutingId).
+    fn parse(mut properties: Bytes) -> Result<Self, ProtocolError> {
+        let mut names = Vec::<Bytes>::new();
+        let mut socket_type = None;
+        while !properties.is_empty() {
+            let (name, value) = take_property(&mut properties)?;
+            // The limit for the command keeps this list short.
+            if names.iter().any(|known| known.eq_ignore_ascii_case(&name)) {
+                return Err(ProtocolError::DuplicateProperty { name: printable(&name) });
+            }
+            if name.eq_ignore_ascii_case(b"Socket-Type") {
+                socket_type = Some(value);
+            } else if name.eq_ignore_ascii_case(b"Identity") && value.len() > IDENTITY_BYTES_MAX {
+                return Err(ProtocolError::IdentityTooLong { bytes: value.len() });
+            }
+            names.push(name);
         }
-        if name.eq_ignore_ascii_case(b"Socket-Type") {
-            socket_type = Some(value);
-        } else if name.eq_ignore_ascii_case(b"Identity") && value.len() > IDENTITY_BYTES_MAX {
-            return Err(ProtocolError::IdentityTooLong { bytes: value.len() });
-        }
-        names.push(name);
+        Ok(Self {
+            socket_type: socket_type.ok_or(ProtocolError::MissingSocketType)?,
+            claims_sibling: names.iter().any(|name| name.eq_ignore_ascii_case(SIBLING_PROPERTY)),
+        })
     }
-    socket_type.ok_or(ProtocolError::MissingSocketType)
 }
 
 /// Removes the first property, and returns its name and its value.

@@ -10,7 +10,7 @@ use super::{
     error::ProtocolError,
     frame::FrameDecoder,
     greeting::{Mechanism, encode_greeting_end, encode_greeting_start, take_greeting},
-    handshake::PeerType,
+    handshake::{PeerType, SIBLING_PROPERTY},
     traffic::{TrafficDecoder, TrafficEncoder},
 };
 
@@ -44,11 +44,24 @@ impl PlainClientHandshake {
     /// Begins a handshake, and appends everything that the client has to send to `output`. Payloads from the
     /// server may have at most `payload_bytes_max` bytes.
     pub fn start(payload_bytes_max: usize, output: &mut BytesMut) -> Self {
+        Self::start_with(DEALER, payload_bytes_max, output)
+    }
+
+    /// Like [`Self::start`], for another server of the same cluster. A server that is full still accepts it; see
+    /// [`Config::sibling_connections`](crate::Config::sibling_connections).
+    pub fn start_as_sibling(payload_bytes_max: usize, output: &mut BytesMut) -> Self {
+        let name_length = [SIBLING_PROPERTY.len() as u8];
+        let value_length = 0_u32.to_be_bytes();
+        let properties = [DEALER, &name_length[..], SIBLING_PROPERTY, &value_length[..]].concat();
+        Self::start_with(&properties, payload_bytes_max, output)
+    }
+
+    fn start_with(properties: &[u8], payload_bytes_max: usize, output: &mut BytesMut) -> Self {
         encode_greeting_start(output);
         let is_server = false;
         encode_greeting_end(Mechanism::Null, is_server, output);
         // READY depends on nothing that the server sends, so it need not wait for the server's greeting.
-        encode_command(b"READY", DEALER, output);
+        encode_command(b"READY", properties, output);
         // The handshake has only commands, so the limit for messages is 0.
         let frames = FrameDecoder::new(0, COMMAND_BYTES_MAX);
         Self { payload_bytes_max, frames, has_greeting: false }

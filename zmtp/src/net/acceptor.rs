@@ -104,13 +104,11 @@ impl Acceptor {
     /// this address.
     fn start_connection(&self, stream: TcpStream, remote: SocketAddr) {
         ServerCounters::add(&self.state.counters.accepted, 1);
-        let Ok(slot) = Arc::clone(&self.state.slots).try_acquire_owned() else {
-            self.state.counters.count_refusal(ConnectionRefusal::Full);
-            if let Some(dropped) = self.state.log_limit.admit(Instant::now()) {
-                let connections = self.state.config.connections;
-                warn!(%remote, connections, dropped, "connection refused: too many connections");
-            }
-            return;
+        let slot = Arc::clone(&self.state.slots).try_acquire_owned();
+        let is_for_sibling = slot.is_err();
+        let slot = slot.or_else(|_| Arc::clone(&self.state.sibling_slots).try_acquire_owned());
+        let Ok(slot) = slot else {
+            return self.state.report_full(remote);
         };
         let connections_max = self.state.config.connections_per_address;
         let Some(address_slot) = self.state.addresses.acquire(remote.ip(), connections_max) else {
@@ -130,6 +128,7 @@ impl Acceptor {
             state: Arc::clone(&self.state),
             events: self.events.clone(),
             slot,
+            is_for_sibling,
         };
         self.spawner.spawn(connection.run(stream));
     }

@@ -1,6 +1,6 @@
 //! Task of one connection, from its handshake to its last event.
 
-use std::{convert::Infallible, future, io, net::SocketAddr, sync::Arc};
+use std::{convert::Infallible, future, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use tokio::{
@@ -33,6 +33,8 @@ use crate::{
 
 /// Bytes for one read during the handshake. The handshakes of all known peers are shorter.
 const HANDSHAKE_READ_BYTES: usize = 512;
+/// Time for the handshake in a slot for siblings. It is short, so that silent peers do not keep siblings out.
+const SIBLING_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// An accepted connection.
 pub(super) struct Connection {
@@ -43,6 +45,8 @@ pub(super) struct Connection {
     pub(super) state: Arc<ServerState>,
     pub(super) events: mpsc::Sender<ConnectionEvent>,
     pub(super) slot: OwnedSemaphorePermit,
+    /// The server is full, so `slot` is one of those that only another server of the cluster may keep.
+    pub(super) is_for_sibling: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +59,8 @@ enum HandshakeError {
     PeerClosed,
     #[error("connection lost during the handshake: {0}")]
     Io(#[from] io::Error),
+    #[error("too many connections")]
+    Full,
     #[error("the server is shutting down")]
     Shutdown,
 }
@@ -64,7 +70,7 @@ impl Connection {
         let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
         let handshake = self.shake_hands(&mut stream, &mut input, &mut output);
         let handshake = tokio::select! {
-            result = timeout(self.state.config.handshake_timeout, handshake) => {
+            result = timeout(self.handshake_timeout(), handshake) => {
                 result.unwrap_or(Err(HandshakeError::Timeout))
             }
             () = self.state.shutdown_begins() => Err(HandshakeError::Shutdown),
@@ -79,7 +85,7 @@ impl Connection {
                 return;
             }
         };
-        let ConnectedPeer { peer_type, key, encoder, decoder } = peer;
+        let ConnectedPeer { peer_type, key, encoder, decoder, .. } = peer;
         if key.is_some() {
             self.address_slot = None;
         }
@@ -99,6 +105,11 @@ impl Connection {
         self.state.outboxes.remove(self.id);
         outbox.clear();
         self.report_end(reason).await;
+    }
+
+    fn handshake_timeout(&self) -> Duration {
+        let usual = self.state.config.handshake_timeout;
+        if self.is_for_sibling { usual.min(SIBLING_HANDSHAKE_TIME_MAX) } else { usual }
     }
 
     /// Performs the handshake up to the server's READY, which is then in `output` and must be sent.
@@ -126,6 +137,10 @@ impl Connection {
                 bytes => ServerCounters::add(&counters.bytes_in, bytes as u64),
             }
             if let Some(peer) = handshake.advance(input, output)? {
+                // The peer gets no ERROR command, because libzmq would not connect again after one.
+                if self.is_for_sibling && !peer.is_sibling {
+                    return Err(HandshakeError::Full);
+                }
                 let permit = self.events.clone().reserve_owned().await;
                 return Ok((peer, permit.map_err(|_| HandshakeError::Shutdown)?));
             }
@@ -148,6 +163,7 @@ impl Connection {
     fn report_refusal(&self, error: &HandshakeError, received: &[u8]) {
         let refusal = match error {
             HandshakeError::Protocol(error) => ConnectionRefusal::from(error),
+            HandshakeError::Full => return self.state.report_full(self.remote),
             HandshakeError::Timeout => ConnectionRefusal::Timeout,
             HandshakeError::PeerClosed | HandshakeError::Io(_) | HandshakeError::Shutdown => {
                 ConnectionRefusal::Gone

@@ -83,6 +83,7 @@ impl ZmtpServer {
             is_shutting_down: watch::Sender::new(false),
             // One more permit is for the task that accepts connections.
             slots: Arc::new(Semaphore::new(config.connections + 1)),
+            sibling_slots: Arc::new(Semaphore::new(config.sibling_connections)),
             addresses: Arc::default(),
             inbound_budget: Arc::new(Semaphore::new(config.inbound_bytes_total)),
             inbound_budget_waiters: AtomicUsize::new(0),
@@ -152,7 +153,7 @@ impl ZmtpServer {
         &self.state.counters
     }
 
-    /// Returns true while new connections are refused, because the server has reached [`Config::connections`].
+    /// Returns true while new clients are refused, because the server has reached [`Config::connections`].
     pub fn is_full(&self) -> bool {
         self.state.slots.available_permits() == 0
     }
@@ -164,11 +165,16 @@ impl ZmtpServer {
     pub async fn shutdown(&self) {
         self.state.is_shutting_down.send_replace(true);
         // Each task holds a permit, so all permits are free once all tasks have ended.
-        let slots = u32::try_from(self.state.config.connections + 1)
-            .expect("a valid configuration has at most 2^20 connections");
-        // Fails only if the semaphore is closed, and nothing closes it.
-        let _ = self.state.slots.acquire_many(slots).await;
+        let ServerState { config, slots, sibling_slots, .. } = &*self.state;
+        wait_until_free(slots, config.connections + 1).await;
+        wait_until_free(sibling_slots, config.sibling_connections).await;
     }
+}
+
+async fn wait_until_free(slots: &Semaphore, count: usize) {
+    let count = u32::try_from(count).expect("a valid configuration has at most 2^20 connections");
+    // Fails only if the semaphore is closed, and nothing closes it.
+    let _ = slots.acquire_many(count).await;
 }
 
 fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {

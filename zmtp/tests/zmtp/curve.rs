@@ -8,7 +8,9 @@ use quorate_tests::fuzz::curve::{Changes, PAYLOAD, converse};
 use quorate_zmtp::{
     Config, ConnectionEvent, ConnectionRefusal, DisconnectReason, ProtocolError, RoutingId,
     ServerSecurity,
-    codec::{ClientHandshake, Envelope, Traffic, TrafficDecoder, TrafficEncoder},
+    codec::{
+        ClientHandshake, Envelope, PlainClientHandshake, Traffic, TrafficDecoder, TrafficEncoder,
+    },
     curve::{PublicKey, SecretKey},
 };
 use tokio::io::AsyncReadExt;
@@ -250,4 +252,27 @@ async fn changed_keys_apply_while_the_server_runs() {
     }
     renewed_peer.send(b"still here").await;
     assert_eq!(server.message().await, (renewed_id, Bytes::from_static(b"still here")));
+}
+
+#[tokio::test]
+async fn full_server_accepts_only_its_own_key() {
+    let keys = Keys::generate();
+    let server_key = keys.server.public_key();
+    let mut security = ServerSecurity { accepts_plain: true, ..keys.security() };
+    security.clients.insert(server_key);
+    let config = Config { connections: 1, sibling_connections: 3, ..Config::default() };
+    let mut server = TestServer::start_with(config, security);
+    let _first = EncryptedPeer::connect(&server, server_key, &keys.client).await.unwrap().unwrap();
+    server.connected().await;
+
+    assert!(EncryptedPeer::connect(&server, server_key, &keys.client).await.unwrap().is_none());
+    // Without the key, the claim to be a sibling counts for nothing.
+    let mut handshake = BytesMut::new();
+    PlainClientHandshake::start_as_sibling(1000, &mut handshake);
+    let mut plain = server.connect().await;
+    plain.send(&handshake).await;
+    plain.rest().await;
+    assert_eq!(server.counters().refused(ConnectionRefusal::Full), 2);
+
+    assert!(EncryptedPeer::connect(&server, server_key, &keys.server).await.unwrap().is_some());
 }

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_zmtp::{
     BindError, Config, ConnectionEvent, ConnectionRefusal, DisconnectReason, SendError, Spawner,
-    ZmtpServer,
+    ZmtpServer, codec::PlainClientHandshake,
 };
 use tokio::{io::AsyncWriteExt, task::yield_now};
 
-use crate::support::{TestServer, message, wait_for, within};
+use crate::support::{
+    CLIENT_GREETING, CLIENT_READY, SERVER_GREETING, TestServer, message, wait_for, within,
+};
 
 const SHORT: Duration = Duration::from_millis(100);
 
@@ -133,6 +135,27 @@ async fn connection_beyond_the_limit_is_closed_until_another_one_ends() {
     while peer.rest().await.is_empty() {
         peer = server.connect().await;
     }
+}
+
+#[tokio::test]
+async fn full_server_accepts_a_sibling_but_no_client() {
+    let config = Config { connections: 1, sibling_connections: 2, ..Config::default() };
+    let mut server = TestServer::start(config);
+    let (_first, _) = server.client().await;
+    assert!(server.is_full());
+
+    // The client gets neither READY nor ERROR, so it tries again later.
+    let mut client = server.connect().await;
+    client.send(&[&CLIENT_GREETING[..], CLIENT_READY].concat()).await;
+    assert_eq!(client.rest().await, SERVER_GREETING);
+    assert_eq!(server.counters().refused(ConnectionRefusal::Full), 1);
+
+    let mut handshake = BytesMut::new();
+    PlainClientHandshake::start_as_sibling(1000, &mut handshake);
+    let mut sibling = server.connect().await;
+    sibling.send(&handshake).await;
+    server.connected().await;
+    within("the shutdown", server.shutdown()).await;
 }
 
 #[tokio::test]

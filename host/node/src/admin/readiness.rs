@@ -8,6 +8,7 @@ use quorate_core::{levels, query};
 
 use super::request::Params;
 use super::state::{Admin, AdminState};
+use crate::health::{self, Problem, Verdict};
 use crate::raft_group::RaftGroup;
 
 /// A node that has more committed entries than this to apply is not ready.
@@ -40,7 +41,7 @@ pub(super) async fn readyz(
     checks.retain(|check| check.name == LEADER_CHECK || !is_excluded(check.name));
     let (status_code, mut text) = readiness(&checks, is_verbose);
     if is_verbose {
-        text.insert_str(0, &warning_lines(admin.status()));
+        text.insert_str(0, &warning_lines(&admin));
     }
     (status_code, text)
 }
@@ -66,13 +67,23 @@ fn readiness(checks: &[Check], is_verbose: bool) -> (StatusCode, String) {
 }
 
 /// Returns a line for each problem that needs attention, but leaves the node ready.
-fn warning_lines(status: Status) -> String {
-    let warnings = [status.certificate, status.identity, status.users, status.other_cluster];
+fn warning_lines(admin: &AdminState) -> String {
+    let status = admin.status();
+    let problem = admin.started().and_then(|group| health::verdict(&group.node).problem);
+    let tolerated = problem.filter(|problem| still_answers_calls(admin, problem));
+    let limit = tolerated.as_ref().map(Problem::to_string);
+    let warnings = [limit, status.certificate, status.identity, status.users, status.other_cluster];
     let mut text = String::new();
     for warning in warnings.into_iter().flatten() {
         text += &format!("[!]{}\n", warning.replace('\n', " "));
     }
     text
+}
+
+/// A limit for ZeroMQ clients or sessions does not concern calls over HTTP. If a full node failed its check, a load
+/// balancer would drop a node that answers them.
+fn still_answers_calls(admin: &AdminState, problem: &Problem) -> bool {
+    matches!(problem, Problem::AtLimit(_)) && admin.http.get().is_some()
 }
 
 async fn run_checks(admin: &AdminState) -> Vec<Check> {
@@ -83,13 +94,20 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
 
     // The node's health names at most one problem. If the node has no leader, the check `leader` reports this problem.
     // Otherwise the check `new_clients` reports it.
-    let problem = status.health.as_ref().and_then(|health| health.problem.as_deref());
+    let Verdict { leader, problem, .. } = health::verdict(&group.node);
+    let problem = problem.filter(|problem| !still_answers_calls(admin, problem));
+    let problem = problem.as_ref().map(Problem::to_string);
     let mut leader_failure = None;
     let mut new_clients_failure = None;
-    if status.leader.is_some() {
-        new_clients_failure = problem;
+    if leader.is_some() {
+        new_clients_failure = problem.as_deref();
     } else {
-        leader_failure = problem;
+        leader_failure = problem.as_deref();
+    }
+    let waits_for_list =
+        admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
+    if new_clients_failure.is_none() && waits_for_list {
+        new_clients_failure = Some("the node waits for the list of clients");
     }
     if leader_failure.is_none() && group.leads_without_serving() {
         leader_failure = Some("the node leads, but does not serve clients yet");

@@ -11,12 +11,16 @@ use crate::leader_proxy;
 const RESERVED: usize = 128;
 /// Clients may always have this many connections, even if too few descriptors remain.
 const CONNECTIONS_MIN: usize = 16;
+/// Further connections on the client port, over which other members forward HTTP calls and streams to a full leader.
+const MEMBER_CONNECTIONS: usize = 512;
 
 /// Connections that the listeners may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
     /// Connections on the ZeroMQ client port.
     pub(crate) clients: usize,
+    /// Further connections on that port, which only other members get.
+    pub(crate) members: usize,
     /// `None` without `listen.http`.
     pub(crate) http: Option<ApiLimits>,
 }
@@ -31,6 +35,7 @@ impl ConnectionLimits {
         }
         let configured = Self {
             clients: config.gateway.connections_max as usize,
+            members: MEMBER_CONNECTIONS,
             http: config.listen.http.map(|_| http),
         };
         // A proxied connection has a socket on each side.
@@ -68,16 +73,19 @@ impl ConnectionLimits {
     }
 
     fn descriptors(self) -> usize {
-        self.clients + self.http.map_or(0, ApiLimits::descriptors)
+        self.clients + self.members + self.http.map_or(0, ApiLimits::descriptors)
     }
 
     /// Returns the limits that fit into `descriptors`. If there are too few for both ports, HTTP may take up to two
-    /// thirds, and the client port gets the rest.
+    /// thirds, and the client port gets the rest. Of that rest, members keep up to an eighth.
     fn within(self, descriptors: usize) -> Self {
-        let for_http = descriptors.saturating_sub(self.clients).max(descriptors / 3 * 2);
+        let for_http =
+            descriptors.saturating_sub(self.clients + self.members).max(descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
-        let for_clients = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
-        Self { clients: self.clients.min(for_clients.max(CONNECTIONS_MIN)), http }
+        let for_port = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
+        let members = for_port.saturating_sub(self.clients).max(for_port / 8).min(self.members);
+        let clients = self.clients.min((for_port - members).max(CONNECTIONS_MIN));
+        Self { clients, members, http }
     }
 }
 
@@ -106,9 +114,13 @@ mod tests {
     fn clients_cannot_use_the_reserved_descriptors() {
         // The connections that are allowed if `clients` are configured and `free` descriptors remain. 896 remain of the
         // common limit of 1024.
-        let fitting = |clients, free| ConnectionLimits { clients, http: None }.within(free).clients;
+        let fitting = |clients, free| {
+            ConnectionLimits { clients, members: MEMBER_CONNECTIONS, http: None }
+                .within(free)
+                .clients
+        };
         assert_eq!(fitting(10_000, usize::MAX), 10_000);
-        assert_eq!(fitting(10_000, 896), 896);
+        assert_eq!(fitting(10_000, 896), 784);
         assert_eq!(fitting(100, 896), 100);
         assert_eq!(fitting(10_000, 0), CONNECTIONS_MIN);
         assert_eq!(fitting(1, 0), 1);
@@ -117,13 +129,17 @@ mod tests {
     #[test]
     fn each_kind_of_connection_gets_its_share_of_few_descriptors() {
         for streams in [4096, 10_000, 1_000_000] {
-            let configured =
-                ConnectionLimits { clients: 10_000, http: Some(ApiLimits::new(streams)) };
+            let configured = ConnectionLimits {
+                clients: 10_000,
+                members: MEMBER_CONNECTIONS,
+                http: Some(ApiLimits::new(streams)),
+            };
             assert_eq!(configured.within(configured.descriptors()), configured);
             let allowed = configured.within(896);
             let http = allowed.http.unwrap();
             assert!(allowed.descriptors() <= 896, "{allowed:?}");
             assert!(allowed.clients > 250 && http.streams > 250 && http.calls > 50, "{allowed:?}");
+            assert!(allowed.members > 30, "{allowed:?}");
         }
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::config_check::{check_user_keys, ineffective_settings};
 use super::error::StartError;
+use super::file_descriptors::ConnectionLimits;
 use crate::admin::{self, AdminState};
 use crate::config::Config;
 use crate::identity::NodeIdentity;
@@ -39,10 +40,10 @@ impl Listeners<'_> {
         proxy.transpose().map_err(|error| bind_error("the leader proxy", error))
     }
 
-    /// Starts the ZeroMQ server, for at most `connections` clients.
+    /// Starts the ZeroMQ server, for clients and for the calls that other nodes forward.
     pub(crate) fn clients(
         &self,
-        connections: usize,
+        limits: ConnectionLimits,
     ) -> Result<(ZmtpServer, mpsc::Receiver<ConnectionEvent>), StartError> {
         let Self { config, driver, identity } = *self;
         let security = match identity {
@@ -52,7 +53,8 @@ impl Listeners<'_> {
         let outbound_bytes = config.gateway.queued_bytes_per_connection.get() as usize;
         let defaults = quorate_zmtp::Config::default();
         let options = quorate_zmtp::Config {
-            connections,
+            connections: limits.clients,
+            sibling_connections: limits.members,
             outbound_bytes,
             outbound_bytes_total: defaults.outbound_bytes_total.max(outbound_bytes),
             ..defaults
