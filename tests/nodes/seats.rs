@@ -107,7 +107,9 @@ async fn each_seat_in_turn_replaces_itself() {
     }
     assert_has_data(&cluster, 3002).await;
     // An invited node does not get 3003, because that id belongs to seat 3.
-    assert_eq!(cluster.invite(None).await.node, 3004);
+    let invitation = cluster.hosts[&3002].group.members().invite(None).await.unwrap();
+    assert_eq!(invitation.node_id, 3004);
+    assert!(invitation.warning.unwrap().contains("has no seat"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -277,6 +279,36 @@ async fn two_lost_disks_wait_for_a_repair() {
     }
     cluster.wait_for_members(&[3, 1001, 1002]).await;
     assert_has_data(&cluster, 1001).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn repair_opens_the_seats_of_a_cluster_that_has_only_seats() {
+    let mut cluster = Cluster::start_with(|node, setup| {
+        configure_seat(node, setup);
+        setup.settings.has_only_seats = true;
+    })
+    .await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.wait_until_equal().await;
+    cluster.kill_node(1).await;
+    cluster.kill_node(2).await;
+    let disk = cluster.stop_node(3).await;
+
+    repair_quorum(&disk, 3).await;
+    cluster.start_node(3, disk).await;
+    for seat in [1, 2] {
+        cluster.start_node(seat, MemoryDisk::new()).await;
+        take_seat(&mut cluster, seat).await;
+    }
+    cluster.wait_for_members(&[3, 1001, 1002]).await;
+    assert_has_data(&cluster, 1001).await;
+
+    // A script may still open the seats. A token is refused, because its node could not replace itself.
+    let members = cluster.hosts[&1001].group.members();
+    assert_eq!(members.open_seat(2).await.unwrap().node_id, 1002);
+    assert_eq!(members.open_seat(3).await.unwrap_err().code(), "seat-taken");
+    assert_eq!(members.invite(Some(3)).await.unwrap_err().code(), "seats-only");
 }
 
 #[tokio::test(start_paused = true)]

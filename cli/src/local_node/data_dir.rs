@@ -3,14 +3,23 @@
 use std::io;
 use std::path::Path;
 
+use quorate_node::config::Config;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::log;
 
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// Printed after a repair or a restore has made this node the only member of a new cluster. A *seat* is a stable
-/// position in a cluster, which a configuration can name instead of a node id.
-pub(crate) const NEXT_STEPS: &str = "start this node, and then add others: `quorate cluster token` shows how. Seats need `quorate cluster seat open`";
+/// Returns what to do after a repair or a restore has made this node the only member of a new cluster. A *seat* is a
+/// stable position in a cluster, which a configuration can name instead of a node id.
+pub(crate) fn next_steps(config: &Config) -> &'static str {
+    if config.cluster.seats_only {
+        "start this node. Within an hour, start the other seats with empty data directories: they join by themselves"
+    } else if config.node.seat.is_some() {
+        "start this node, and the other seats with empty data directories. Admit each with `quorate cluster seat open`"
+    } else {
+        "start this node. It has no seat, so add others as docs/run/older-clusters.md says"
+    }
+}
 
 /// Opens the data directory of a stopped node. `refused` is the slug (the error code of the CLI) for a directory
 /// that cannot be used, for example because the node still runs.

@@ -116,6 +116,8 @@ codes! {
         OtherCluster = "other-cluster",
         // A seat is a stable position in the cluster, which one node holds at a time.
         SeatTaken = "seat-taken",
+        // The cluster issues no join tokens.
+        SeatsOnly = "seats-only",
         // The session was not closed, because its client has just resumed it.
         SessionContinued = "session-continued",
         SnapshotGone = "snapshot-gone",

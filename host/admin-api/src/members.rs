@@ -87,6 +87,9 @@ pub struct Invitation {
     pub join: String,
     /// RFC 3339.
     pub valid_until: String,
+    /// For people: why the token is probably a mistake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A seat that a node with an empty data directory can take.

@@ -108,6 +108,8 @@ pub struct Options {
     pub accepts_test_users: bool,
     /// Ignore the revoked keys in the replicated list of clients. This is the setting `security.file-only`.
     pub ignores_revocations: bool,
+    /// The seats that are open after a restore or repair has made this node the only member of a new cluster.
+    pub seats_to_open: Vec<u64>,
     /// The leader answers keep-alives only if a quorum acknowledged it within this time. Must not
     /// be longer than voters wait before they vote for another node.
     pub quorum_age_max: Duration,
@@ -121,6 +123,7 @@ impl Default for Options {
             accepts_version_1: false,
             accepts_test_users: false,
             ignores_revocations: false,
+            seats_to_open: Vec::new(),
             quorum_age_max: Duration::from_secs(1),
             request_retry_interval: Duration::from_secs(10),
         }

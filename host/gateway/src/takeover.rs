@@ -15,6 +15,7 @@ use quorate_core::entry::Operation;
 use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
+use quorate_raft::seat::{self, INVITATION_TIME, NOBODY};
 
 use super::GatewayDeps;
 use super::leader_state::LoadedState;
@@ -100,7 +101,6 @@ async fn leave_old_cluster(deps: &GatewayDeps) -> Result<(), TakeoverError> {
 /// Returns the next entry of [`leave_old_cluster`], or `None` if the data belongs to this cluster.
 fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> {
     let view = deps.state.view();
-    let node = deps.local_node.name().node;
     let cluster = deps.local_node.cluster();
     let Some(old) = query::membership_plan(&*view)?.filter(|plan| plan.cluster != cluster) else {
         return Ok(None);
@@ -109,16 +109,28 @@ fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> 
     // the next call finds them again.
     let sessions = query::sessions(&*view, None, EXPIRIES_PER_ENTRY, usize::MAX)?.sessions;
     if sessions.is_empty() {
-        return Ok(Some(vec![Operation::SetMembershipPlan(MembershipPlan {
-            version: old.version + 1,
-            cluster,
-            next_node: old.next_node.max(node + 1),
-            members: BTreeMap::from([(node, PlannedMember::FOUNDER)]),
-        })]));
+        return Ok(Some(vec![Operation::SetMembershipPlan(first_own_plan(deps, &old))]));
     }
     let expiries = sessions.into_iter().map(|(session, _, progress)| {
         let generation = progress.generation;
         Operation::ExpireSession { session, generation }
     });
     Ok(Some(expiries.collect()))
+}
+
+/// Returns the plan that replaces the `old` one of another cluster. It already has the open seats, so that the new
+/// cluster never looks complete without them.
+fn first_own_plan(deps: &GatewayDeps, old: &MembershipPlan) -> MembershipPlan {
+    let node = deps.local_node.name().node;
+    let mut plan = MembershipPlan {
+        version: old.version + 1,
+        cluster: deps.local_node.cluster(),
+        next_node: old.next_node.max(node + 1),
+        members: BTreeMap::from([(node, PlannedMember::FOUNDER)]),
+    };
+    let until_us = deps.driver.wall_us() + INVITATION_TIME.as_micros() as u64;
+    for number in &deps.options.seats_to_open {
+        seat::reserve(&mut plan, *number, NOBODY, until_us);
+    }
+    plan
 }

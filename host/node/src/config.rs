@@ -130,6 +130,8 @@ pub struct Cluster {
     /// Allows a node without data and without an invitation to form a new cluster. Otherwise it waits for
     /// `quorate cluster form`.
     pub form: bool,
+    /// All members have seats. A restore or repair then opens the seats in `peers`, and no join token is issued.
+    pub seats_only: bool,
     /// An invitation to a running cluster, from `quorate cluster token`. Ignored once the node has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinToken>,
@@ -378,7 +380,13 @@ impl Default for Listen {
 impl Default for Cluster {
     fn default() -> Self {
         let alone = BTreeMap::from([(1, Endpoint::from(loopback(7401)))]);
-        Self { name: "dev".to_owned(), peers: Peers(alone), form: true, join: None }
+        Self {
+            name: "dev".to_owned(),
+            peers: Peers(alone),
+            form: true,
+            seats_only: false,
+            join: None,
+        }
     }
 }
 

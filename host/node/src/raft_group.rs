@@ -138,7 +138,10 @@ impl RaftGroup {
             reserve: node.reserve.clone(),
             apply_status: Arc::clone(&node.apply_status),
             metrics: Arc::clone(&node.metrics),
-            options: node.settings.gateway.clone(),
+            options: quorate_gateway::Options {
+                seats_to_open: node.settings.seats_to_open(),
+                ..node.settings.gateway.clone()
+            },
         });
 
         // The part that serves deployments.

@@ -46,6 +46,8 @@ pub struct Settings {
     pub join: Option<JoinToken>,
     /// Allows a node without data and without a token to form a new cluster by itself.
     pub may_form: bool,
+    /// All members have seats: a restore or repair opens those in `peers`, and the leader issues no join token.
+    pub has_only_seats: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
     pub log_keep_bytes: u64,
@@ -95,6 +97,7 @@ impl Settings {
             peers: peers.iter().map(|(id, endpoint)| (*id, endpoint.0.to_string())).collect(),
             join: config.cluster.join.clone(),
             may_form: config.cluster.form,
+            has_only_seats: config.cluster.seats_only,
             timing,
             log_keep_bytes: config.raft.log_keep.get(),
             reserve_bytes: RESERVE_BYTES,
@@ -107,6 +110,14 @@ impl Settings {
             },
             tuning: memory_budget::scale(tuning, config.node.memory),
         }
+    }
+
+    /// Returns the seats that this node opens if it starts with restored or repaired data.
+    pub(crate) fn seats_to_open(&self) -> Vec<u64> {
+        if !self.has_only_seats {
+            return Vec::new();
+        }
+        self.peers.keys().copied().filter(|seat| Some(*seat) != self.seat).collect()
     }
 }
 

@@ -1,12 +1,23 @@
 //! A seat is a stable slot in a cluster, such as "pod 2". Its node gets a new id with each new data
 //! directory: seat 2 has the ids 2, 1002, 2002 and so on. So the seat of an id is known without any state.
 
+use std::time::Duration;
+
+use quorate_core::records::{MembershipPlan, PlannedMember};
+
 use super::types::NodeId;
 
 /// Seats count from 1.
 pub const SEAT_MAX: u64 = 999;
 /// Distance between two ids of a seat.
 const STRIDE: u64 = SEAT_MAX + 1;
+/// Marks a planned member as one in a seat. Other members have the `join_key` of their join token. A node in a seat
+/// needs no token, because its certificate proves the seat.
+pub const SEAT_KEY: [u8; 32] = [0xff; 32];
+/// The value of `PlannedMember::replaces` for a member that replaces no node.
+pub const NOBODY: NodeId = 0;
+/// Time in which a node must take an open seat, or join with its token.
+pub const INVITATION_TIME: Duration = Duration::from_secs(3600);
 
 pub fn seat_of(node: NodeId) -> u64 {
     node % STRIDE
@@ -15,6 +26,15 @@ pub fn seat_of(node: NodeId) -> u64 {
 /// Returns the lowest id of a seat that is not below `unused`.
 pub fn next_id(seat: u64, unused: NodeId) -> NodeId {
     unused + (seat + STRIDE - seat_of(unused)) % STRIDE
+}
+
+/// Adds the next id of a seat to the plan, and returns it. The reservation expires at `until_us`.
+pub fn reserve(plan: &mut MembershipPlan, seat: u64, replaces: NodeId, until_us: u64) -> NodeId {
+    let node = next_id(seat, plan.next_node);
+    plan.members
+        .insert(node, PlannedMember { join_key: SEAT_KEY, join_until_us: until_us, replaces });
+    plan.next_node = node + 1;
+    node
 }
 
 #[cfg(test)]

@@ -62,6 +62,7 @@ pub fn settings(node: NodeId, nodes: NodeId) -> Settings {
         peers: (1..=nodes).map(|node| (node, raft_address(node))).collect(),
         join: None,
         may_form: true,
+        has_only_seats: false,
         timing: Timing {
             heartbeat: Duration::from_millis(200),
             election_min: Duration::from_secs(1),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_admin_api::{Invitation, NewMember, Status};
+use quorate_operator::escape::one_line;
 use quorate_operator::{AdminClient, Cluster, UnconfirmedPolicy};
 use serde::Serialize;
 
@@ -17,9 +18,10 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-The new node first copies the data. It gets a vote as soon as this makes the number of voters odd.
-With --replaces it takes the place of another node, which may be dead. With --ca and --address, the
-command also writes the identity and the configuration of the new node.
+For a cluster without seats. The new node first copies the data. It gets a vote as soon as this
+makes the number of voters odd. With --replaces it takes the place of another node, which may be
+dead. With --ca and --address, the command also writes the identity and the configuration of the
+new node.
 
 Examples:
   quorate cluster token --ca prod --address 10.0.0.4
@@ -64,6 +66,10 @@ pub(crate) async fn run(args: &TokenArgs, options: &GlobalArgs) -> Result {
     // A repeated request creates another token. The first one then expires unused.
     let invite = async |leader: AdminClient| leader.invite_member(&new_member).await;
     let invitation = cluster.ask_leader(UnconfirmedPolicy::Retry, invite).await?;
+
+    if let Some(warning) = &invitation.warning {
+        eprintln!("warning: {}", one_line(warning));
+    }
 
     let mut invited = InvitedNode { invitation, folder: None };
     if let Some(new_host) = new_host {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::commands::backup::location;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
-use crate::local_node::data_dir::{NEXT_STEPS, open_data_dir};
+use crate::local_node::data_dir::{next_steps, open_data_dir};
 use crate::local_node::runtime::driver;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::confirm::confirm;
@@ -64,8 +64,8 @@ struct SurvivorOutput {
 
 pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result {
     let join_token = None;
-    let data_dir = read_config(&args.source, join_token)?.config.node.data_dir;
-    let disk = Arc::new(open_data_dir(&data_dir, Slug::RecoveryRefused)?);
+    let config = read_config(&args.source, join_token)?.config;
+    let disk = Arc::new(open_data_dir(&config.node.data_dir, Slug::RecoveryRefused)?);
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;
     print_result(&SurvivorOutput::new(&survivor), SurvivorOutput::text, options)?;
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
     confirm(action, options)?;
     survivor.begin_cluster().await.map_err(|error| refused(&error))?;
     if options.output == Format::Text {
-        print(NEXT_STEPS)?;
+        print(next_steps(&config))?;
     }
     Ok(Exit::OK)
 }

@@ -18,7 +18,7 @@ use quorate_admin_api::{
 use quorate_core::query;
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::ProposeError;
-use quorate_raft::seat::{SEAT_MAX, seat_of};
+use quorate_raft::seat::{SEAT_MAX, reserve, seat_of};
 use quorate_raft::types::NodeId;
 
 use super::error::{HttpError, Reply};
@@ -31,6 +31,8 @@ use crate::tasks::members::{LAG_MAX, Members, NOBODY, seats};
 
 /// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
+/// Where a cluster without seats finds how to add or replace a node.
+const WITHOUT_SEATS: &str = "this cluster has no seats, so see docs/run/older-clusters.md";
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     Ok(Json(admin.group()?.members().list().await?))
@@ -103,6 +105,18 @@ impl Members {
     /// Reserves an id for a new node, and generates a token with which the node can join. If `replaces` names
     /// a member, that member leaves once the new node can vote.
     pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
+        let settings = &self.node.settings;
+        if settings.has_only_seats {
+            let message =
+                "all members have seats (cluster.seats-only), so no node joins with a token";
+            return Err(
+                HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&seat_advice(replaces))
+            );
+        }
+        let warning = settings.seat.map(|_| {
+            let advice = seat_advice(replaces);
+            format!("a node that joins with a token has no seat, and cannot replace itself after a lost disk. To use a seat, {advice}")
+        });
         let secret: [u8; 16] = self.node.driver.random();
         let members = self.newest_addresses();
         let addresses = members.iter().filter_map(|member| member.raft.parse().ok()).collect();
@@ -137,6 +151,7 @@ impl Members {
             node_id: token.node,
             join: token.to_string(),
             valid_until: rfc3339(join_until_us),
+            warning,
         })
     }
 
@@ -177,6 +192,12 @@ impl Members {
                     .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
                 let members = self.node.consensus.members();
                 if let Some(node) = seats::occupants(plan, &members, seat).last() {
+                    // A restore or repair has opened the seat, and its node was faster than the operator.
+                    if self.node.settings.has_only_seats
+                        && self.has_just_taken_open_seat(plan, *node)
+                    {
+                        return Ok(());
+                    }
                     let message = format!("node {node} has seat {seat}");
                     return Err(HttpError::conflict(ErrorCode::SeatTaken, message)
                         .hint("a node that has lost its data takes its seat again by itself"));
@@ -187,7 +208,7 @@ impl Members {
                     Some(planned) => planned.join_until_us = until_us,
                     None => {
                         check_room(plan)?;
-                        seats::reserve(plan, seat, NOBODY, until_us);
+                        reserve(plan, seat, NOBODY, until_us);
                     }
                 }
                 Ok(())
@@ -223,7 +244,8 @@ impl Members {
         let answering = remaining_voters.len() - silent.len();
         let keeps_majority = answering > remaining_voters.len() / 2;
         if membership.voters.contains(node) && !keeps_majority {
-            return Err(majority_lost(node, answering, &silent));
+            let has_seats = self.node.settings.seat.is_some();
+            return Err(majority_lost(node, answering, &silent, has_seats));
         }
         Ok(())
     }
@@ -320,27 +342,60 @@ fn check_room(plan: &MembershipPlan) -> Result<(), HttpError> {
     Err(HttpError::conflict(ErrorCode::TooManyNodes, message))
 }
 
+/// Says how to replace the node `replaces`, or else to add a node, in a cluster with seats.
+fn seat_advice(replaces: Option<NodeId>) -> String {
+    match replaces {
+        Some(node) => {
+            let seat = seat_of(node);
+            format!("start a node with the files of seat {seat} and an empty data directory")
+        }
+        None => "run `quorate identity seat` and `quorate cluster seat open`".to_owned(),
+    }
+}
+
 fn unknown_node(node: NodeId) -> HttpError {
     HttpError::conflict(ErrorCode::NodeUnknown, format!("the cluster has no node {node}"))
         .hint("`quorate cluster status` lists the nodes")
 }
 
 /// Returns the error for removing `node`, if too few of the other voters answer. `silent` are those that do not.
-fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId]) -> HttpError {
+fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId], has_seats: bool) -> HttpError {
+    let advice =
+        |replaces| if has_seats { seat_advice(replaces) } else { WITHOUT_SEATS.to_owned() };
     let Some(first_silent) = silent.first() else {
         let message = format!("node {node} is the only voter, so the cluster would end");
         return HttpError::conflict(ErrorCode::MajorityLost, message)
-            .hint("add another node first: `quorate cluster token`");
+            .hint(&format!("add another node first: {}", advice(None)));
     };
     let voters = answering + silent.len();
-    let names: Vec<String> = silent.iter().map(|voter| format!("node {voter}")).collect();
     let message = format!(
         "without node {node} only {answering} of {voters} voters would answer, and nothing could be \
-         written: {} is silent",
-        names.join(" and "),
+         written: {}",
+        are_silent(silent),
     );
-    let hint = format!(
-        "start node {first_silent}, or replace it first: `quorate cluster token --replaces {first_silent}`"
-    );
+    let hint =
+        format!("start node {first_silent}, or replace it first: {}", advice(Some(*first_silent)));
     HttpError::conflict(ErrorCode::MajorityLost, message).hint(&hint)
+}
+
+/// Returns a clause such as "node 2 is silent", or "nodes 2, 3 and 4 are silent".
+fn are_silent(nodes: &[NodeId]) -> String {
+    let mut ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    let last = ids.pop().unwrap_or_default();
+    if ids.is_empty() {
+        return format!("node {last} is silent");
+    }
+    format!("nodes {} and {last} are silent", ids.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verb_agrees_with_the_number_of_silent_nodes() {
+        assert_eq!(are_silent(&[2]), "node 2 is silent");
+        assert_eq!(are_silent(&[2, 3]), "nodes 2 and 3 are silent");
+        assert_eq!(are_silent(&[2, 3, 1004]), "nodes 2, 3 and 1004 are silent");
+    }
 }

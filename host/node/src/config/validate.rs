@@ -95,6 +95,10 @@ fn node(config: &Config, check: &mut Check) {
             check.fail(&[other, "node.seat"], message, hint);
         }
     }
+    if config.cluster.seats_only && config.node.seat.is_none() {
+        let message = "cluster.seats-only is true, but node.seat is not set".to_owned();
+        check.fail(&["cluster.seats-only"], message, "set node.seat, in place of node.id");
+    }
     if let Some(name) = &config.node.name {
         check.length("node.name", name, 255);
     }

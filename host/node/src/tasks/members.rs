@@ -23,6 +23,8 @@ use quorate_raft::ProposeError;
 use quorate_raft::membership::{Membership, MembershipChange};
 use quorate_raft::network::acknowledged::Acknowledged;
 use quorate_raft::network::announced::AnnouncedAddresses;
+use quorate_raft::seat::INVITATION_TIME;
+pub(crate) use quorate_raft::seat::NOBODY;
 use quorate_raft::types::{Member, NodeId};
 use tokio::sync::watch;
 
@@ -33,11 +35,6 @@ use next_step::{Seen, Step, next_step};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Time in which an *invited* node, which is in the plan but not yet a member, must join. An open seat
-/// (`members/seats.rs`) must be taken in the same time.
-const INVITATION_TIME: Duration = Duration::from_secs(3600);
-/// The value of `PlannedMember::replaces` for a member that replaces no node.
-pub(crate) const NOBODY: NodeId = 0;
 
 /// Changes the members of the cluster while this node leads. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -9,9 +9,9 @@ use quorate_core::query;
 use quorate_raft::membership::MembershipChange;
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{JoinAnswer, JoinRequest, NodeName};
+use quorate_raft::seat::SEAT_KEY;
 
 use super::Members;
-use super::seats::SEAT_KEY;
 
 impl Members {
     /// Answers a node that wants to join. If the answer gets lost, the node can ask again.

@@ -8,10 +8,10 @@ use std::fmt;
 
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::membership::{MembershipChange, Voters};
+use quorate_raft::seat::SEAT_KEY;
 use quorate_raft::types::{Member, NodeId};
 
 use super::NOBODY;
-use super::seats::SEAT_KEY;
 
 /// A voter that lacks more entries than this is far behind.
 pub const LAG_MAX: u64 = 1024;

@@ -9,12 +9,11 @@
 
 use quorate_admin_api::{MemberState, rfc3339};
 use quorate_core::records::PlannedMember;
-use quorate_raft::seat::seat_of;
+use quorate_raft::seat::{SEAT_KEY, seat_of};
 use quorate_raft::types::NodeId;
 
 use super::NOBODY;
 use super::next_step::Seen;
-use super::seats::SEAT_KEY;
 
 /// A change of a member that is under way.
 pub(crate) struct Note {

@@ -5,7 +5,8 @@
 //!
 //! The *plan* is the replicated record of the wanted members. A seat goes through these states:
 //!
-//! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it.
+//! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it. With
+//!   `cluster.seats-only`, a restored or repaired cluster begins with its seats open.
 //! - *Open*: the plan has reserved an id, and the node that asks gets it. It joins as a learner.
 //! - *Occupied*: a member has the seat. If a different data directory asks, and the member has been silent for long
 //!   enough, the leader opens the seat by itself. The new node then replaces the old one, and takes over its vote.
@@ -16,21 +17,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_core::records::MembershipPlan;
 use quorate_core::{levels, query};
 use quorate_raft::membership::{Membership, MembershipChange};
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{NodeName, SeatAnswer, SeatRequest};
-use quorate_raft::seat::{next_id, seat_of};
+use quorate_raft::seat::{SEAT_KEY, reserve, seat_of};
 use quorate_raft::types::{Member, NodeId};
 
 use super::{Members, NOBODY};
 use crate::health::{self, Problem, Verdict};
 use crate::tasks::level_upgrade::LevelUpgrader;
-
-/// Marks a planned member as one in a seat. Other members have the `join_key` of their join token. A node in a seat
-/// needs no token, because its certificate proves the seat.
-pub(super) const SEAT_KEY: [u8; 32] = [0xff; 32];
 
 /// A node that waits for its seat asks again within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -202,6 +199,15 @@ impl Members {
         if is_changed { Ok(node) } else { Err(CHANGING.to_owned()) }
     }
 
+    /// Returns true if `node` has taken an open seat, and that seat would otherwise still be open.
+    pub(crate) fn has_just_taken_open_seat(&self, plan: &MembershipPlan, node: NodeId) -> bool {
+        plan.members.get(&node).is_some_and(|planned| {
+            planned.join_key == SEAT_KEY
+                && planned.replaces == NOBODY
+                && planned.join_until_us >= self.passed_us()
+        })
+    }
+
     /// Fails unless the cluster has the feature level that seats need.
     pub(crate) fn check_seat_level(&self) -> Result<(), String> {
         let levels = query::levels(&*self.node.state.view()).map_err(|fault| fault.to_string())?;
@@ -231,18 +237,4 @@ pub(crate) fn reservation(
     let (node, planned) = plan.members.iter().rfind(|(node, _)| seat_of(**node) == seat)?;
     let is_reserved = planned.join_key == SEAT_KEY && !members.contains_key(node);
     if is_reserved { Some(*node) } else { None }
-}
-
-/// Adds the next id of a seat to the plan, and returns it. The reservation expires at `until_us`.
-pub(crate) fn reserve(
-    plan: &mut MembershipPlan,
-    seat: u64,
-    replaces: NodeId,
-    until_us: u64,
-) -> NodeId {
-    let node = next_id(seat, plan.next_node);
-    plan.members
-        .insert(node, PlannedMember { join_key: SEAT_KEY, join_until_us: until_us, replaces });
-    plan.next_node = node + 1;
-    node
 }
