@@ -103,8 +103,13 @@ pub fn only_member(
     let log_id = to_log_id(position);
     let stored = StoredMembership::new(Some(log_id), membership.clone());
     let encoded = encode_stored_membership(&stored).into();
-    let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
-    (to_log_entry(entry), state::Membership { position, encoded })
+    (membership_entry(position, membership), state::Membership { position, encoded })
+}
+
+/// Returns the log entry at `position` that changes the members to `membership`.
+pub fn membership_entry(position: LogPosition, membership: Membership) -> LogEntry {
+    let log_id = to_log_id(position);
+    to_log_entry(Entry { log_id, payload: EntryPayload::Membership(membership) })
 }
 
 /// Returns the membership that the state keeps for `entry`. Returns `None` for other kinds of entries.

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 
+use futures::TryStreamExt as _;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
+use quorate_storage::log::LogStore;
 use quorate_storage::state::{ReceivedSnapshot, StateStore};
 
+use super::encoding::{decode_stored_membership, membership_of};
 use super::handle::Consensus;
 use super::machine;
 use super::types::{LogId, Member, NodeId, StoredMembership};
@@ -75,6 +79,20 @@ pub struct SavedMembership {
 impl SavedMembership {
     pub fn of_state(state: &StateStore) -> io::Result<Self> {
         Ok(Self::new(&machine::membership(state)?))
+    }
+
+    /// Returns the membership that a node with these files would use: the newest one in its log, or else that of its
+    /// state. After a crash, the state lacks the last entries.
+    pub async fn newest(log: &LogStore, state: &StateStore) -> io::Result<Self> {
+        let mut newest = machine::membership(state)?;
+        let first_unapplied = state.applied().map_or(0, |applied| applied.index + 1);
+        let mut entries = pin!(log.stream(first_unapplied..log.bounds().end));
+        while let Some(entry) = entries.try_next().await? {
+            if let Some(membership) = membership_of(entry)? {
+                newest = decode_stored_membership(&membership.encoded)?;
+            }
+        }
+        Ok(Self::new(&newest))
     }
 
     pub fn of_snapshot(snapshot: &ReceivedSnapshot) -> io::Result<Self> {

@@ -38,7 +38,7 @@ use crate::start::error::StartError;
 pub struct Survivor {
     pub node: NodeId,
     pub cluster: [u8; 16],
-    /// Voters of the cluster, as of the last flush.
+    /// Voters of the cluster, by the newest membership in the log.
     pub voters: BTreeSet<NodeId>,
     /// The last entry of the log.
     pub last: LogPosition,
@@ -95,20 +95,20 @@ impl Survivor {
     pub async fn inspect(disk: Arc<dyn Disk>, driver: Driver) -> Result<Self, ForkError> {
         data_dir::check_markers(&*disk)?;
         let (log, state) = open(&driver, &disk, &ExpectedIdentity::Existing).await?;
-        let survivor = Self::read(&log, &state, disk, driver);
+        let survivor = Self::read(&log, &state, disk, driver).await;
         close(log, state).await;
         survivor
     }
 
-    fn read(
+    async fn read(
         log: &LogStore,
         state: &StateStore,
         disk: Arc<dyn Disk>,
         driver: Driver,
     ) -> Result<Self, ForkError> {
+        let membership = SavedMembership::newest(log, state).await?;
         let view = state.view();
         let Identity { node, cluster, .. } = log.identity();
-        let membership = SavedMembership::of_state(state)?;
         let missing_plan = missing_plan(&*view, cluster, &membership)?;
         let voters = membership.voters.all();
         if voters == BTreeSet::from([node]) {

@@ -1,6 +1,6 @@
 use quorate_core::keys;
 use quorate_core::records::Record as _;
-use quorate_raft::encoding::{encode_stored_membership, to_log_id};
+use quorate_raft::encoding::{encode_stored_membership, membership_entry, to_log_id};
 use quorate_raft::machine;
 use quorate_raft::types::{Membership, StoredMembership};
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
@@ -83,6 +83,29 @@ async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
         }
     }
     assert!(in_old > 1 && in_new > 1, "{in_old} {in_new}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_come_from_the_log_if_the_state_lacks_their_change() {
+    let driver = Driver::simulation(4, 0);
+    let disk = old_disk().await;
+    let append_voters = async |index, voters: &[NodeId]| {
+        let members: BTreeMap<NodeId, Member> =
+            voters.iter().map(|node| (*node, Member::default())).collect();
+        let membership = Membership::new(vec![members.keys().copied().collect()], members).unwrap();
+        let entry = membership_entry(position(index), membership);
+        let (log, state) = open_disk(&disk, 2).await;
+        log.append(vec![entry], drop).await.unwrap();
+        close(log, state).await;
+    };
+
+    append_voters(LAST + 1, &[2]).await;
+    let inspected = Survivor::inspect(Arc::new(disk.clone()), driver.clone()).await;
+    assert!(matches!(inspected, Err(ForkError::OnlyVoter { node: 2 })));
+
+    append_voters(LAST + 2, &[2, 4, 5]).await;
+    let survivor = Survivor::inspect(Arc::new(disk.clone()), driver).await.unwrap();
+    assert_eq!(survivor.voters, BTreeSet::from([2, 4, 5]));
 }
 
 /// Returns a snapshot of the state on a disk.
