@@ -31,6 +31,7 @@ mod queue_limits;
 mod releases;
 mod requests;
 mod restored;
+mod revocations;
 mod scrubs;
 mod seats;
 mod session_admin;

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::access::AccessList;
-use quorate_core::query;
 use quorate_core::state::Fault;
+use quorate_core::{levels, query};
 use quorate_raft::membership::SavedMembership;
 use tokio::sync::watch;
 
 use crate::context::{NO_CLUSTER, NodeContext};
+use crate::health::{self, Problem};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval while the node joins. It is short, because clients wait for the first list.
@@ -23,7 +24,8 @@ const JOINING_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The list of clients, as this node knows it.
 #[derive(Debug, Clone)]
 pub struct FollowedAccess {
-    /// `None` while the node joins. Its data may then lack revocations that all other members have confirmed.
+    /// `None` while the node joins, or catches up after a start. Its data may then lack revocations that all other
+    /// members have confirmed.
     pub list: watch::Receiver<Option<Arc<AccessList>>>,
     flushed_version: watch::Receiver<u64>,
 }
@@ -45,20 +47,24 @@ impl FollowedAccess {
         (followed, task)
     }
 
-    /// Returns the newest version that this node has, and will still have after a crash. `None` while the node joins.
+    /// Returns the newest version that this node has, and will still have after a crash. `None` while `list` is.
     pub fn confirmed_version(&self) -> Option<u64> {
         let has_list = self.list.borrow().is_some();
         if has_list { Some(*self.flushed_version.borrow()) } else { None }
     }
 }
 
-/// Waits until the node has joined, and then sends each new version to `list`. Ends only if the state cannot be read.
+/// Waits until the node has joined and caught up, and then sends each new version to `list`. Ends only if the state
+/// cannot be read.
 async fn publish_versions(
     node: &NodeContext,
     list: &watch::Sender<Option<Arc<AccessList>>>,
 ) -> Result<(), Fault> {
     while is_joining(node)? {
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
+    }
+    if may_have_missed_changes(node) {
+        catch_up_if_possible(node).await?;
     }
     let mut published_version = None;
     loop {
@@ -73,6 +79,36 @@ async fn publish_versions(
         }
         node.driver.sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns true if other nodes could have changed the list while this one was down.
+fn may_have_missed_changes(node: &NodeContext) -> bool {
+    node.consensus.status().voters.all().iter().any(|voter| *voter != node.id())
+}
+
+/// Waits until this node has applied all that its leader has committed.
+///
+/// Returns earlier if the node finds no leader for as long as an election may take, or comes to a standstill. Like a node
+/// that is cut off, it then uses the list that it has, because operators need it most in such an emergency.
+async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
+    let leader_wait = 2 * node.settings.timing.election_max;
+    let mut deadline = node.driver.now() + leader_wait;
+    while node.driver.now() < deadline && can_ask_leader(node)? {
+        if health::catch_up(node).await.is_ok() {
+            break;
+        }
+        node.driver.sleep(JOINING_POLL_INTERVAL).await;
+        let verdict = health::verdict(node);
+        if verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Standstill)) {
+            deadline = node.driver.now() + leader_wait;
+        }
+    }
+    Ok(())
+}
+
+/// Below this feature level, the cluster has no list, and an older leader gives followers no read index.
+fn can_ask_leader(node: &NodeContext) -> Result<bool, Fault> {
+    Ok(query::levels(&*node.state.view())?.core >= levels::SEATS)
 }
 
 /// Returns true if the node belongs to a cluster, but has not applied the entry that made it a member.
