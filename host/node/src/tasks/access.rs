@@ -63,8 +63,8 @@ async fn publish_versions(
     while is_joining(node)? {
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
     }
-    if may_have_missed_changes(node) {
-        catch_up_if_possible(node).await?;
+    if may_have_missed_changes(node)? {
+        Box::pin(catch_up_if_possible(node)).await?;
     }
     let mut published_version = None;
     loop {
@@ -82,8 +82,8 @@ async fn publish_versions(
 }
 
 /// Returns true if other nodes could have changed the list while this one was down.
-fn may_have_missed_changes(node: &NodeContext) -> bool {
-    node.consensus.status().voters.all().iter().any(|voter| *voter != node.id())
+fn may_have_missed_changes(node: &NodeContext) -> Result<bool, Fault> {
+    Ok(applied_membership(node)?.members.len() > 1)
 }
 
 /// Waits until this node has applied all that its leader has committed.
@@ -116,9 +116,11 @@ fn is_joining(node: &NodeContext) -> Result<bool, Fault> {
     if node.log.identity().cluster == NO_CLUSTER {
         return Ok(false);
     }
-    let membership =
-        SavedMembership::of_state(&node.state).map_err(|error| Fault::new(error.to_string()))?;
-    Ok(!membership.members.contains_key(&node.id()))
+    Ok(!applied_membership(node)?.members.contains_key(&node.id()))
+}
+
+fn applied_membership(node: &NodeContext) -> Result<SavedMembership, Fault> {
+    SavedMembership::of_state(&node.state).map_err(|error| Fault::new(error.to_string()))
 }
 
 /// Flushes the state after each change of the list.
