@@ -99,6 +99,13 @@ fn node(config: &Config, check: &mut Check) {
         let message = "cluster.seats-only is true, but node.seat is not set".to_owned();
         check.fail(&["cluster.seats-only"], message, "set node.seat, in place of node.id");
     }
+    if config.cluster.seats_only
+        && let Some(peer) = config.cluster.peers.0.keys().find(|peer| **peer > SEAT_MAX)
+    {
+        let message = format!("cluster.peers names {peer}, which is not a seat");
+        let key = format!("cluster.peers.{peer}");
+        check.fail(&[key.as_str()], message, "list the seats, and not the ids of their nodes");
+    }
     if let Some(name) = &config.node.name {
         check.length("node.name", name, 255);
     }
