@@ -104,6 +104,17 @@ async fn assert_admitted(cluster: &Cluster, nodes: &[NodeId], identity: &str, ex
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_client_calls_a_module_with_a_binary_codec_by_name() {
+    let cluster = start(1).await;
+    succeeded(run(&cluster, "access add shop --out shop"));
+    succeeded(run_as(&cluster, "shop", "call set key=a value=1"));
+    let answer = succeeded(run_as(&cluster, "shop", "query get key=a"));
+    assert_eq!(answer, succeeded(run(&cluster, "query get key=a")));
+    let refused = run_as(&cluster, "shop", r#"call {"sett":{}}"#);
+    assert_fails(&refused, 2, &["the module does not accept this"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn revocation_ends_connections_and_streams_on_all_nodes() {
     let cluster = start(3).await;
     let nodes = cluster.ids();

@@ -197,13 +197,7 @@ async fn wrong_keys_are_named_before_anything_changes() {
     copy("keys/cluster.pub", "other/admin/cluster.pub");
     std::fs::create_dir(cluster.keys().join("node-2")).unwrap();
     for (identity, arguments, slug, cause) in [
-        ("keys/billing", "call set key=a value=1", "not-allowed", "is the identity of a client"),
-        (
-            "keys/billing",
-            r#"query {"get":{"key":"a"}}"#,
-            "not-allowed",
-            "is the identity of a client",
-        ),
+        ("keys/billing", "session list", "not-allowed", "is the identity of a client"),
         ("keys/viewer", "session list", "not-allowed", "the node refuses your certificate"),
         ("other/admin", "session list", "not-allowed", "does not accept the key"),
         ("keys/admin", "cluster token --ca other --address b", "invalid-input", "another cluster"),

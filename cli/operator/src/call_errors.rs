@@ -55,10 +55,14 @@ pub(crate) fn unanswered_error(error: CallError) -> CliError {
                  show why it is not active",
             )
         }
-        CallError::NotApplied { reason: NotAppliedReason::Forbidden } => {
-            CliError::new(Exit::REFUSED, Slug::NotAllowed, "your identity may not send this")
-                .hint("`quorate identity` makes another one; some may only send queries")
-        }
+        CallError::NotApplied { reason: NotAppliedReason::Forbidden } => CliError::new(
+            Exit::REFUSED,
+            Slug::NotAllowed,
+            "your identity may not send this",
+        )
+        .hint(
+            "`quorate access list` shows its rights, and `quorate access add` admits another one",
+        ),
         CallError::NotApplied { reason: NotAppliedReason::Deadline } => {
             let text = "not applied: no leader accepted the command in time";
             CliError::new(Exit::REFUSED, Slug::NotApplied, text)

@@ -1,7 +1,9 @@
 //! Converts payloads between JSON and bytes. The active module does this, on a node.
 //!
-//! Conversions need the admin API, which the identity of a mere client cannot use. Such a client can still give and get
-//! JSON if the module's codec is JSON, because the bytes then need no conversion.
+//! An operator asks the admin API. The identity of a mere client cannot use that API, so it asks at the client port
+//! (`converter/for_client.rs`).
+
+mod for_client;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,9 +12,9 @@ use hyper::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorCode};
 use quorate_core::module::PayloadKind;
 use serde_json::value::RawValue;
-use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use self::for_client::ClientConverter;
 use crate::any_node::{ADMIN_HINT, NodeError};
 use crate::compat::is_too_old;
 use crate::{
@@ -28,35 +30,22 @@ pub struct PayloadConverter {
     cluster: Cluster,
     /// The admin addresses of the nodes, in the order in which they are asked.
     admins: Vec<String>,
-    /// The client endpoints at which to ask for the module's codec. Set only if the identity cannot use the admin API.
-    codec_endpoints: Option<Vec<String>>,
-    /// The cached answer of `codec_endpoints`.
-    has_json_codec: OnceCell<bool>,
+    /// Set only if the identity cannot use the admin API.
+    for_client: Option<ClientConverter>,
 }
 
 impl Discovery {
     pub fn converter(&self) -> PayloadConverter {
-        let can_convert = self.cluster.can_use_admin_api();
-        PayloadConverter {
-            cluster: self.cluster.clone(),
-            admins: self.admins(),
-            codec_endpoints: if can_convert { None } else { Some(self.all_endpoints()) },
-            has_json_codec: OnceCell::new(),
-        }
+        let for_client = if self.cluster.can_use_admin_api() {
+            None
+        } else {
+            Some(ClientConverter::new(self.cluster.clone(), self.session_endpoints()))
+        };
+        PayloadConverter { cluster: self.cluster.clone(), admins: self.admins(), for_client }
     }
 }
 
 impl PayloadConverter {
-    /// Returns true if the identity cannot use the admin API, and the module's codec is JSON.
-    async fn skips_conversion(&self, deadline: Instant) -> bool {
-        let Some(endpoints) = &self.codec_endpoints else { return false };
-        let ask = || async {
-            let described = self.cluster.describe(endpoints.clone(), deadline).await;
-            described.is_ok_and(|described| described.description.codec == "json")
-        };
-        *self.has_json_codec.get_or_init(ask).await
-    }
-
     pub async fn to_bytes(
         &self,
         kind: PayloadKind,
@@ -67,8 +56,8 @@ impl PayloadConverter {
             UserPayload::Bytes(bytes) => return Ok(bytes),
             UserPayload::Json(json) => json,
         };
-        if self.skips_conversion(deadline).await {
-            return Ok(json.get().into());
+        if let Some(converter) = &self.for_client {
+            return Box::pin(converter.to_bytes(kind, &json, deadline)).await;
         }
         let request = ConversionRequest { kind, json: Some(json), payload: None, index: None };
         let response = self.convert(&request, deadline).await?;
@@ -88,12 +77,8 @@ impl PayloadConverter {
         index: Option<u64>,
         deadline: Instant,
     ) -> Result<Box<RawValue>> {
-        // The payload of an application error is text, even if the codec is JSON.
-        if kind != PayloadKind::Error
-            && self.skips_conversion(deadline).await
-            && let Ok(json) = serde_json::from_slice(payload)
-        {
-            return Ok(json);
+        if let Some(converter) = &self.for_client {
+            return Box::pin(converter.to_json(kind, payload, index, deadline)).await;
         }
         let request =
             ConversionRequest { kind, json: None, payload: Some(hex::encode(payload)), index };
@@ -164,8 +149,7 @@ fn conversion_error(error: RequestError) -> NodeError {
             NodeError::Final(CliError::input(error.message))
         }
         RequestError::Refused(_, error) if error.known_code() == Some(ErrorCode::NoJson) => {
-            let error = CliError::new(Exit::USAGE, Slug::NoJson, error.message);
-            NodeError::Final(error.hint("give the payload as bytes, with --hex or --file"))
+            NodeError::Final(no_json(error.message))
         }
         other => other.into(),
     }
@@ -174,6 +158,11 @@ fn conversion_error(error: RequestError) -> NodeError {
 /// A status 4xx blames the payload, unless the identity lacks a right, or the node is too old to know the route.
 fn is_invalid_payload(status: StatusCode, error: &ErrorBody) -> bool {
     status.is_client_error() && status != StatusCode::FORBIDDEN && !is_too_old(error)
+}
+
+fn no_json(message: String) -> CliError {
+    CliError::new(Exit::USAGE, Slug::NoJson, message)
+        .hint("give the payload as bytes, with --hex or --file")
 }
 
 fn incomplete_response() -> CliError {
@@ -210,12 +199,7 @@ mod tests {
     async fn convert_at(admins: Vec<String>) -> Result<String> {
         let cluster = Cluster::new(Vec::new(), Duration::from_secs(8));
         let deadline = cluster.deadline();
-        let converter = PayloadConverter {
-            cluster,
-            admins,
-            codec_endpoints: None,
-            has_json_codec: OnceCell::new(),
-        };
+        let converter = PayloadConverter { cluster, admins, for_client: None };
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
         Ok(json.get().to_owned())
     }

@@ -53,7 +53,7 @@ impl Identity {
     fn read(directory: &Path) -> Result<Self> {
         let transport = CurveTransport::from_folder(directory).map_err(|error| {
             CliError::input(error.to_string())
-                .hint("--identity, or QUORATE_IDENTITY, names a directory from `quorate identity`")
+                .hint("--identity, or QUORATE_IDENTITY, names a directory from `quorate access add`, or the operator `admin` of `quorate identity new`")
         })?;
         let has_certificate = directory.join(CERTIFICATE).exists();
         let tls = if has_certificate { Some(read_tls(directory)?) } else { None };
@@ -88,8 +88,7 @@ impl Identity {
             let directory = self.directory.display();
             return Err(not_allowed(
                 format!("{directory} is the identity of a client, but this needs an operator"),
-                "`quorate identity operator` generates one. For a client, `quorate call` and\n\
-                 `quorate query` take only --hex or --file, unless the module's codec is JSON",
+                "use the identity of an operator; `quorate access add NAME --operator --ca DIR` admits one",
             ));
         };
         if seconds_left(tls) == Some(0) {

@@ -45,6 +45,15 @@ pub enum ConversionError {
     Fault(#[from] Fault),
 }
 
+impl From<QueryError> for ConversionError {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::Fault(fault) => Self::Fault(fault),
+            _ => Self::Busy,
+        }
+    }
+}
+
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Converter {
@@ -138,17 +147,7 @@ impl Converter {
             Some(returned) => Ok(returned),
             None => Box::pin(self.convert_on_thread(view, module, conversion)).await?,
         };
-        match outcome {
-            Ok(ModuleReturn::Success(converted)) => Ok(converted),
-            Ok(ModuleReturn::ApplicationError { payload, .. }) => {
-                Err(ConversionError::Refused(String::from_utf8_lossy(&payload).into_owned()))
-            }
-            Err(Trap::NoSuchExport) => Err(ConversionError::NotOffered),
-            Ok(ModuleReturn::NextStep(_)) => {
-                Err(ConversionError::Refused(Trap::BadOutcome.slug().to_owned()))
-            }
-            Err(trap) => Err(ConversionError::Refused(trap.slug().to_owned())),
-        }
+        converted_bytes(outcome)
     }
 
     /// Takes seconds if the module must be compiled.
@@ -169,11 +168,25 @@ impl Converter {
             }
             engine.convert(&conversion, DEADLINE_TICKS)
         };
-        match self.driver.blocking(run).await {
-            Ok(ran) => Ok(ran.outcome),
-            Err(QueryError::Fault(fault)) => Err(fault.into()),
-            Err(_) => Err(ConversionError::Busy),
+        let ran: Result<_, QueryError> = self.driver.blocking(run).await;
+        Ok(ran?.outcome)
+    }
+}
+
+/// Interprets what a module has returned from a conversion.
+pub(crate) fn converted_bytes(
+    outcome: Result<ModuleReturn, Trap>,
+) -> Result<Vec<u8>, ConversionError> {
+    match outcome {
+        Ok(ModuleReturn::Success(converted)) => Ok(converted),
+        Ok(ModuleReturn::ApplicationError { payload, .. }) => {
+            Err(ConversionError::Refused(String::from_utf8_lossy(&payload).into_owned()))
         }
+        Err(Trap::NoSuchExport) => Err(ConversionError::NotOffered),
+        Ok(ModuleReturn::NextStep(_)) => {
+            Err(ConversionError::Refused(Trap::BadOutcome.slug().to_owned()))
+        }
+        Err(trap) => Err(ConversionError::Refused(trap.slug().to_owned())),
     }
 }
 
@@ -189,7 +202,7 @@ fn result_as_json(kind: PayloadKind, payload: &[u8]) -> Option<&str> {
 }
 
 /// Returns the module that was active at an entry, if its code is still stored.
-fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, ConversionError> {
+pub(crate) fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, ConversionError> {
     let forgotten = ConversionError::Forgotten(index);
     let activations = stored_modules::activations(view)?;
     let module =

@@ -31,6 +31,9 @@ pub struct Description {
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]
     pub waiting: bool,
+    /// True if the node answers a [`ConversionQuery`](crate::conversion_query::ConversionQuery).
+    #[serde(default)]
+    pub converts: bool,
     /// The oldest comes first.
     pub activations: Vec<DescribedActivation>,
 }
@@ -59,6 +62,7 @@ impl Description {
             schema: schema.map(|schema| schema.document().clone()),
             place: stored_place(state)?,
             waiting: has_waiting_messages(state)?,
+            converts: true,
             activations,
         };
         let payload = serde_json::to_vec(&description).expect("a description has JSON");

@@ -37,6 +37,7 @@ mod client_messages;
 pub mod client_socket;
 mod clients;
 mod connections;
+pub mod conversion_query;
 pub mod converter;
 mod deadlines;
 pub mod description;

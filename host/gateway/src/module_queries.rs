@@ -21,6 +21,7 @@ use quorate_protocol::v2::Outcome;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
 
+use crate::conversion_query::ConversionQuery;
 use crate::description::Description;
 use crate::function_metrics::{FunctionMetrics, ModuleSeries};
 use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
@@ -75,7 +76,8 @@ impl Queries {
         Self { engine, failure, recent: Arc::default(), node: None, function_metrics: None }
     }
 
-    /// Also answers [`DESCRIBE_QUERY`], a built-in query that describes the cluster and never reaches the module.
+    /// Also answers [`DESCRIBE_QUERY`], which describes the cluster, and [`ConversionQuery`]. Neither runs as a query
+    /// of the module.
     #[must_use]
     pub fn describing(self, node: LocalNode) -> Self {
         Self { node: Some(node), ..self }
@@ -173,7 +175,7 @@ impl Queries {
         }
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { view, context, recorder, target, runner, series })
+        Ok(QueryInstance { view, applied_index: index, context, recorder, target, runner, series })
     }
 }
 
@@ -191,6 +193,8 @@ pub struct QueryBatch<'a> {
 #[derive(Debug)]
 struct QueryInstance<'a> {
     view: Arc<dyn StateView>,
+    /// The newest entry in `view`.
+    applied_index: u64,
     context: CallContext,
     recorder: Option<Arc<RecordingView>>,
     /// The active module and its limits. It also builds the input of a call.
@@ -215,10 +219,16 @@ impl QueryBatch<'_> {
             Ok(instance) => instance,
             Err(outcome) => return outcome.clone(),
         };
-        let outcome = match &queries.node {
-            Some(node) if is_from_client && payload == DESCRIBE_QUERY => {
+        let outcome = match (&queries.node, ConversionQuery::decode(payload)) {
+            (Some(node), _) if is_from_client && payload == DESCRIBE_QUERY => {
                 Description::answer(&*instance.view, node.cluster())
             }
+            (Some(_), Some(conversion)) if is_from_client => conversion.answer(
+                &queries.engine,
+                &*instance.view,
+                instance.applied_index,
+                &instance.target,
+            ),
             _ => instance.answer(session, asker, payload),
         };
         outcome.unwrap_or_else(|fault| queries.stop_node(fault))

@@ -5,11 +5,12 @@
 //! `quorate.`. To `core`, these are ordinary data. The gateway reads a few of them, so the names here must match those
 //! in both libraries.
 //!
-//! The gateway also intercepts two queries of clients, which never reach the module:
+//! The gateway also intercepts three queries of clients, which never reach the module:
 //!
 //! | payload | answered in |
 //! |---|---|
 //! | `{"quorate.describe":null}` | `description.rs` |
+//! | `{"quorate.convert":...}` | `conversion_query.rs` |
 //! | `{"quorate.after":INDEX}` | `waiting_queries.rs` |
 
 use quorate_core::context::MODULE_DATA;
@@ -31,6 +32,7 @@ pub(crate) const WORKER_CAPABILITY: &str = "work-on";
 
 /// The query that a node answers itself, with a [`Description`](crate::description::Description).
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
+pub(crate) const CONVERT_QUERY_PREFIX: &[u8] = br#"{"quorate.convert":"#;
 const AFTER_QUERY_PREFIX: &[u8] = br#"{"quorate.after":"#;
 const RESERVED_QUERY_PREFIX: &[u8] = br#"{"quorate."#;
 

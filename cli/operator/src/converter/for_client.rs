@@ -1,0 +1,120 @@
+//! Converts payloads for the identity of a client, which has only the client port.
+//!
+//! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a query.
+
+use quorate_client::{CallError, StaleQueryError};
+use quorate_core::module::PayloadKind;
+use quorate_gateway::conversion_query::{
+    ConversionAnswer, ConversionQuery, ConversionStatus, Direction,
+};
+use quorate_gateway::description::Description;
+use serde_json::value::RawValue;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{RETRY_PAUSE, no_json};
+use crate::call_errors::unanswered_error;
+use crate::session::attempt_timeout;
+use crate::{CliError, Cluster, Exit, Result, Slug};
+
+#[derive(Debug)]
+pub(super) struct ClientConverter {
+    cluster: Cluster,
+    /// The client endpoints, the leader's first.
+    endpoints: Vec<String>,
+    description: OnceCell<Description>,
+}
+
+impl ClientConverter {
+    pub(super) fn new(cluster: Cluster, endpoints: Vec<String>) -> Self {
+        Self { cluster, endpoints, description: OnceCell::new() }
+    }
+
+    pub(super) async fn to_bytes(
+        &self,
+        kind: PayloadKind,
+        json: &RawValue,
+        deadline: Instant,
+    ) -> Result<Vec<u8>> {
+        let input = json.get().as_bytes();
+        if self.description(deadline).await?.codec == "json" {
+            return Ok(input.to_vec());
+        }
+        let query = ConversionQuery { direction: Direction::ToPayload, kind, index: None, input };
+        self.convert(query, deadline).await
+    }
+
+    pub(super) async fn to_json(
+        &self,
+        kind: PayloadKind,
+        payload: &[u8],
+        index: Option<u64>,
+        deadline: Instant,
+    ) -> Result<Box<RawValue>> {
+        // The payload of an application error is text, even if the codec is JSON.
+        if kind != PayloadKind::Error
+            && self.description(deadline).await?.codec == "json"
+            && let Ok(json) = serde_json::from_slice(payload)
+        {
+            return Ok(json);
+        }
+        let query = ConversionQuery { direction: Direction::ToJson, kind, index, input: payload };
+        let json = self.convert(query, deadline).await?;
+        serde_json::from_slice(&json).map_err(|error| {
+            CliError::input(format!("the module did not return valid JSON: {error}"))
+        })
+    }
+
+    async fn description(&self, deadline: Instant) -> Result<&Description> {
+        let ask = || async {
+            let described = self.cluster.describe(self.endpoints.clone(), deadline).await;
+            described.map(|described| described.description)
+        };
+        self.description.get_or_try_init(ask).await
+    }
+
+    async fn convert(&self, query: ConversionQuery<'_>, deadline: Instant) -> Result<Vec<u8>> {
+        if !self.description(deadline).await?.converts {
+            return Err(too_old());
+        }
+        loop {
+            let ConversionAnswer { status, output } = self.ask(query.encode(), deadline).await?;
+            let message = || String::from_utf8_lossy(&output).into_owned();
+            match status {
+                ConversionStatus::Converted => return Ok(output),
+                ConversionStatus::NoJson => return Err(no_json(message())),
+                ConversionStatus::Refused => return Err(CliError::input(message())),
+                ConversionStatus::TryAgain if Instant::now() + RETRY_PAUSE >= deadline => {
+                    return Err(CliError::unreachable(message()));
+                }
+                ConversionStatus::TryAgain => {}
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn ask(&self, query: Vec<u8>, deadline: Instant) -> Result<ConversionAnswer> {
+        let asking = self
+            .cluster
+            .client(self.endpoints.clone())
+            .attempt_timeout(attempt_timeout(deadline))
+            .query_stale_bytes(query);
+        match timeout_at(deadline, asking).await {
+            Ok(Ok(answer)) => ConversionAnswer::decode(&answer.answer).ok_or_else(too_old),
+            // During an upgrade, an older node may get the query, and pass it to the module.
+            Ok(Err(StaleQueryError::Refused(CallError::Rejected { .. }))) => Err(too_old()),
+            Ok(Err(StaleQueryError::Refused(error))) => Err(unanswered_error(error)),
+            Ok(Err(error)) => Err(CliError::unreachable(error.to_string())),
+            Err(_) => Err(CliError::unreachable("no node answers in time")),
+        }
+    }
+}
+
+fn too_old() -> CliError {
+    CliError::new(
+        Exit::REFUSED,
+        Slug::NodeTooOld,
+        "the node is too old to convert JSON for a client",
+    )
+    .hint("give the payload as bytes, with --hex or --file, or use the identity of an operator")
+}
