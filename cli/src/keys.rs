@@ -7,3 +7,4 @@ pub(crate) mod cluster_folder;
 mod files;
 pub(crate) mod kubernetes;
 pub(crate) mod node_config;
+pub(crate) mod seat_config;

@@ -13,13 +13,15 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_node::identity::{CLIENTS, is_name};
-use quorate_raft::seat::SEAT_MAX;
+use quorate_raft::network::tls::seat_name;
+use quorate_raft::seat::{SEAT_MAX, seat_of};
 use serde_json::json;
 
 use crate::error::Result;
 use crate::keys::cluster_folder::{ClusterFolder, OperatorRole};
 use crate::keys::kubernetes::{RELEASE, SECRET};
 use crate::keys::node_config::{Host, parse_host};
+use crate::keys::seat_config::SeatConfig;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -30,39 +32,49 @@ pub(crate) enum IdentityCommand {
     New(new::NewIdentityArgs),
     /// Generate the identity of a further seat
     #[command(after_help = "\
-Writes no configuration. Copy that of another seat, and change node.seat and the advertised addresses.
+With --config-from, also writes its configuration. `quorate cluster seat open` then admits its node.
 
 Examples:
-  quorate identity seat prod 4 --host 10.0.0.4")]
+  quorate identity seat prod 4 --host 10.0.0.4 --config-from prod/seat-1/quorate.toml")]
     Seat(SeatIdentityArgs),
     /// Generate the identity of a client, and print the keys that a ZeroMQ socket needs
-    #[command(after_help = "\
+    #[command(
+        hide = true,
+        after_help = "\
 Also writes the client into the file `clients` of each node. Copy this file to the hosts.
 
 Examples:
   quorate identity client prod billing
-  quorate identity client prod reports --query-only -o json")]
+  quorate identity client prod reports --query-only -o json"
+    )]
     Client(ClientIdentityArgs),
     /// Generate the identity of an operator, who is also a client
-    #[command(after_help = "\
+    #[command(
+        hide = true,
+        after_help = "\
 Also writes the operator into the file `clients` of each node. Copy this file to the hosts.
 
 Examples:
   quorate identity operator prod alice
-  quorate identity operator prod grafana --viewer")]
+  quorate identity operator prod grafana --viewer"
+    )]
     Operator(OperatorIdentityArgs),
     /// Revoke the access of a client or an operator
-    #[command(after_help = "\
+    #[command(
+        hide = true,
+        after_help = "\
 Deletes the name from the file `clients` of each node. Copy this file to the hosts. Warns
 if no other operator could change the cluster. This has no effect on a name in the list of the
 cluster: `quorate access revoke` works for all names.
 
 Examples:
-  quorate identity remove prod billing")]
+  quorate identity remove prod billing"
+    )]
     Remove(IdentityNameArgs),
     /// Renew the certificates of all nodes and operators, with the same private keys
     #[command(after_help = "\
-Replaces each tls.crt in the directory. Copy these files to the hosts and operators.
+Replaces each tls.crt in the directory. Copy these files to the hosts and operators. A seat keeps its
+directory under each id, so that of node 1002 is seat-2.
 
 Examples:
   quorate identity renew prod")]
@@ -87,6 +99,9 @@ pub(crate) struct SeatIdentityArgs {
     /// Name or address under which clients of the HTTP API reach the seat; can be repeated
     #[arg(long = "host", value_name = "HOST", value_parser = parse_host)]
     hosts: Vec<Host>,
+    /// Configuration of another seat, which is copied with this seat and its first --host
+    #[arg(long, value_name = "FILE", requires = "hosts")]
+    config_from: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -143,8 +158,21 @@ pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result {
 
 fn add_seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
     let hosts: Vec<String> = args.hosts.iter().map(Host::to_string).collect();
-    let identity = ClusterFolder::open(&args.directory)?.add_seat(args.seat, &hosts, None)?;
-    let text = |_: &_| format!("{} has the identity of seat {}", identity.display(), args.seat);
+    let seat = args.seat;
+    let config = match (&args.config_from, args.hosts.first()) {
+        (Some(original), Some(host)) => Some(SeatConfig::derive(original, seat, host)?),
+        _ => None,
+    };
+    let config_text = config.as_ref().map(|config| config.text.as_str());
+    let identity = ClusterFolder::open(&args.directory)?.add_seat(seat, &hosts, config_text)?;
+    let directory = identity.display();
+    let text = |_: &_| match &config {
+        Some(SeatConfig { peer, .. }) => format!(
+            "{directory} has the identity and the configuration of seat {seat}.\n\
+             The other seats need this line in [cluster.peers]: {seat} = \"{peer}\""
+        ),
+        None => format!("{directory} has the identity of seat {seat}"),
+    };
     print_result(&json!({ "identity": identity }), text, options)
 }
 
@@ -206,11 +234,24 @@ fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
 
 fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
     let renewed = ClusterFolder::open(&args.directory)?.renew()?;
+    for name in &renewed {
+        if let Some(seat) = seat_of_node_directory(name, &renewed) {
+            eprintln!(
+                "warning: both {name} and {seat} exist; a node with node.seat needs the tls.crt of {seat}"
+            );
+        }
+    }
     let text = |_: &_| match kubernetes_advice(&args.directory) {
         Some(advice) => format!("copy the new tls.crt of each operator, and {advice}"),
         None => format!("copy the new tls.crt of each: {}", renewed.join(", ")),
     };
     print_result(&json!({ "renewed": renewed }), text, options)
+}
+
+/// Returns the directory of the seat to which the node of the directory `name` has moved, if `directories` has one.
+fn seat_of_node_directory(name: &str, directories: &[String]) -> Option<String> {
+    let node = name.strip_prefix("node-")?.parse().ok()?;
+    Some(seat_name(seat_of(node))).filter(|seat| directories.contains(seat))
 }
 
 /// Tells the user how to bring changed files to the pods. Returns `None` unless the directory was generated with

@@ -1,7 +1,7 @@
 //! The configuration file that is generated for a new node.
 
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use quorate_node::config::HostPort;
 
@@ -18,6 +18,10 @@ pub(crate) struct Host(String);
 impl Host {
     pub(crate) fn with_port(&self, port: u16) -> String {
         format!("{self}:{port}")
+    }
+
+    pub(crate) fn is_ip_address(&self) -> bool {
+        self.0.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
     }
 
     /// Returns the wildcard address for listening, in the IP version of this host.
@@ -52,12 +56,30 @@ pub(crate) enum NodeNumber {
     Seat(u64),
 }
 
+/// Whether a configuration opens the ports for probes and for the HTTP API.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum OptionalPorts {
+    Open,
+    /// Their lines are comments.
+    Closed,
+}
+
 /// Returns the configuration file of a node that has its identity in the same directory. `members` is TOML that
 /// continues the table `[cluster]`, and says how the node finds the others.
-pub(crate) fn node_config(host: &Host, cluster: &str, number: NodeNumber, members: &str) -> String {
+pub(crate) fn node_config(
+    host: &Host,
+    cluster: &str,
+    number: NodeNumber,
+    ports: OptionalPorts,
+    members: &str,
+) -> String {
     let number_line = match number {
         NodeNumber::Id(id) => format!("id = {id}"),
         NodeNumber::Seat(seat) => format!("seat = {seat}"),
+    };
+    let comment = match ports {
+        OptionalPorts::Open => "",
+        OptionalPorts::Closed => "# ",
     };
     let any = host.any_address();
     let [client, raft, admin] =
@@ -81,9 +103,9 @@ advertise-client = "tcp://{client}"
 advertise-raft = "tcp://{raft}"
 advertise-admin = "{admin}"
 # Opens a port for probes and Prometheus. It needs no identity, and serves only /livez, /readyz and /metrics.
-# health = "{any}:{HEALTH_PORT}"
+{comment}health = "{any}:{HEALTH_PORT}"
 # Opens the HTTP API, for clients in any language. It uses TLS, and clients need their token.
-# http = "{any}:{HTTP_PORT}"
+{comment}http = "{any}:{HTTP_PORT}"
 
 [cluster]
 name = {cluster}

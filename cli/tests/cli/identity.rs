@@ -89,6 +89,47 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
 }
 
 #[test]
+fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
+    let folder = new_cluster();
+    let run = |arguments: &str| quorate(folder.path(), arguments);
+    let steps = run("identity new new --host 10.0.0.1 --host db.example").unwrap();
+    assert!(steps.contains("new/seat-1") && steps.contains("quorate cluster form"), "{steps}");
+    run("identity seat new 3 --host 10.0.0.3 --config-from new/seat-1/quorate.toml").unwrap();
+    run("identity new old --node 10.0.0.1 --seats 1").unwrap();
+
+    let files = read_private_files(folder.path());
+    let has_line = |directory: &str, line: &str| {
+        files[&format!("{directory}/quorate.toml")].lines().any(|other| other == line)
+    };
+    let http = r#"http = "0.0.0.0:7450""#;
+    let health = r#"health = "0.0.0.0:7403""#;
+    for line in ["seats-only = true", http, health] {
+        assert!(has_line("new/seat-2", line) && has_line("new/seat-3", line), "{line}");
+        assert!(!has_line("prod/node-1", line) && !has_line("old/seat-1", line), "{line}");
+    }
+    assert!(has_line("new/seat-2", "form = false"));
+    for seat in 1..=3 {
+        let checked = run(&format!("config check --config new/seat-{seat}/quorate.toml"));
+        assert_eq!(checked.unwrap(), format!("ok: seat {seat}\n"));
+    }
+
+    assert!(run("identity new far --host 1000=a").unwrap_err().contains("the last seat is 999"));
+    assert!(run("identity new both --host a --node b").is_err());
+}
+
+#[test]
+fn renewal_warns_of_a_node_that_has_moved_to_a_seat() {
+    let folder = new_cluster();
+    quorate(folder.path(), "identity seat prod 2 --host fd00::2").unwrap();
+    let mut renew = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output =
+        renew.args(["identity", "renew", "prod"]).current_dir(folder.path()).output().unwrap();
+    let warnings = String::from_utf8(output.stderr).unwrap();
+    assert!(warnings.contains("both node-2 and seat-2 exist"), "{warnings}");
+    assert!(!warnings.contains("node-1"), "{warnings}");
+}
+
+#[test]
 fn each_identity_has_the_files_that_it_needs() {
     let folder = new_cluster();
     quorate(folder.path(), "identity client prod billing --query-only").unwrap();

@@ -13,7 +13,9 @@ use serde::Serialize;
 
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::keys::cluster_folder::ClusterFolder;
-use crate::keys::node_config::{Host, NodeNumber, RAFT_PORT, node_config, parse_host};
+use crate::keys::node_config::{
+    Host, NodeNumber, OptionalPorts, RAFT_PORT, node_config, parse_host,
+};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -117,7 +119,13 @@ impl NewHost {
     fn write_files(&self, invitation: &Invitation) -> Result<PathBuf> {
         let id = invitation.node_id;
         let join = format!("join = \"{}\"\n", invitation.join);
-        let config = node_config(&self.address, &self.cluster_name, NodeNumber::Id(id), &join);
+        let config = node_config(
+            &self.address,
+            &self.cluster_name,
+            NodeNumber::Id(id),
+            OptionalPorts::Closed,
+            &join,
+        );
         self.keys.add_node(id, &self.address.to_string(), Some(&config))
     }
 }

@@ -1,11 +1,11 @@
 //! `quorate identity new`: generates the directory of a new cluster, with the first operator and all nodes.
 //!
-//! There are three kinds of cluster:
+//! The identities belong to *seats*: numbered positions in the cluster. A node that has lost its data gets a new id, but
+//! keeps its seat. Each `--host` gets a seat and a configuration file. With `--kubernetes`, the seats are the pods of a
+//! Helm release.
 //!
-//! - By default, each `--node` has a fixed id, and gets an identity and a configuration file.
-//! - With `--seats`, the identities belong to *seats*: numbered positions in the cluster. A node that has lost its data
-//!   gets a new id, but keeps its seat. Only a seat whose host is named with `--node` gets a configuration file.
-//! - With `--kubernetes`, the seats are the pods of a Helm release.
+//! The hidden flag `--node` writes the files that scripts of earlier releases expect, with the optional ports closed.
+//! Its nodes have fixed ids, or seats if `--seats` is given.
 
 use std::path::{Path, PathBuf};
 
@@ -16,17 +16,19 @@ use serde_json::json;
 use crate::error::{CliError, Result};
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::keys::kubernetes::{Release, SECRET};
-use crate::keys::node_config::{CLIENT_PORT, Host, NodeNumber, RAFT_PORT, node_config, parse_host};
+use crate::keys::node_config::{
+    CLIENT_PORT, Host, NodeNumber, OptionalPorts, RAFT_PORT, node_config, parse_host,
+};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(super) const HELP: &str = "\
-The name of the directory becomes the name of the cluster. Each node and the operator `admin` have a
-directory in it. Whoever has the file ca.key can control the cluster.
+The name of the directory becomes the name of the cluster. Each seat and the operator `admin` have a
+directory in it. A node that loses its data takes its seat again by itself. The nodes use the ports
+7400 to 7403, and 7450 for HTTP. Whoever has the file ca.key can control the cluster.
 
 Examples:
-  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3
-  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3 --seats 3
+  quorate identity new prod --host 10.0.0.1 --host 10.0.0.2 --host 10.0.0.3
   quorate identity new orders --kubernetes orders.shop --seats 5";
 
 const CLUSTER_NAME_BYTES_MAX: usize = 64;
@@ -38,29 +40,40 @@ pub(crate) struct NewIdentityArgs {
     /// Directory to create
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Address of a host, without a port; can be repeated. The ids count from 1, or from ID
-    #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node)]
-    #[arg(required_unless_present = "seats")]
+    /// Address of a host, without a port; can be repeated. The seats count from 1, or from SEAT
+    #[arg(long = "host", value_name = "[SEAT=]HOST", value_parser = parse_node)]
+    #[arg(required_unless_present_any = ["seats", "nodes"], conflicts_with_all = ["seats", "nodes", "kubernetes"])]
+    hosts: Vec<NodeArg>,
+    /// Like --host, but without seats, and with the ports for HTTP and probes closed
+    #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node, hide = true)]
     nodes: Vec<NodeArg>,
-    /// Generate this many seats, whose nodes replace themselves if they lose their data. Implies --no-auto-form
+    /// With --kubernetes: generate this many seats
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
     seats: Option<u64>,
     /// Write the Secret for this release of the Helm chart
     #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats", conflicts_with = "nodes")]
     kubernetes: Option<Release>,
     /// The nodes form a cluster only by `quorate cluster form`
-    #[arg(long)]
+    #[arg(long, hide = true)]
     no_auto_form: bool,
 }
 
 impl NewIdentityArgs {
     /// Returns true if the nodes wait for `quorate cluster form`.
     fn forms_on_command(&self) -> bool {
-        self.no_auto_form || self.seats.is_some()
+        self.no_auto_form || self.has_seats()
+    }
+
+    fn has_seats(&self) -> bool {
+        self.uses_host_flag() || self.seats.is_some()
+    }
+
+    fn uses_host_flag(&self) -> bool {
+        !self.hosts.is_empty()
     }
 }
 
-/// One value of `--node`.
+/// One value of `--host` or `--node`.
 #[derive(Debug, Clone)]
 struct NodeArg {
     id: Option<u64>,
@@ -73,11 +86,11 @@ fn parse_node(text: &str) -> Result<NodeArg, String> {
     };
     match id.parse::<u32>() {
         Ok(id) if id > 0 => Ok(NodeArg { id: Some(id.into()), host: parse_host(host)? }),
-        _ => Err("expected an id from 1 before the =".to_owned()),
+        _ => Err("expected a number from 1 before the =".to_owned()),
     }
 }
 
-/// A host with the id of its node. With `--seats`, the id is the number of the seat.
+/// A host with the id of its node. In a cluster with seats, the id is the number of the seat.
 struct Node<'a> {
     id: u64,
     host: &'a Host,
@@ -101,6 +114,7 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let config_end = shared_config(args, &nodes);
     match args.seats {
         Some(seats) => add_seats(&cluster, name, seats, &nodes, &config_end)?,
+        None if args.uses_host_flag() => add_hosts(&cluster, name, &nodes, &config_end)?,
         None => add_nodes(&cluster, name, &nodes, &config_end)?,
     }
 
@@ -120,18 +134,25 @@ fn cluster_name(path: &Path) -> Option<&str> {
     Some(name)
 }
 
-/// Gives each `--node` without an id the id after the previous one. Checks that hosts and ids are unique.
+/// Gives each host without an id the id after the previous one. Checks that hosts and ids are unique.
 fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
     let mut nodes: Vec<Node<'_>> = Vec::new();
     let mut next_id = 1;
-    for NodeArg { id, host } in &args.nodes {
+    let flag = if args.uses_host_flag() { "--host" } else { "--node" };
+    // Only one of the two flags is given.
+    for NodeArg { id, host } in args.hosts.iter().chain(&args.nodes) {
         let id = id.unwrap_or(next_id);
         if nodes.iter().any(|other| other.host == host) {
-            let text = format!("--node {host} is given twice");
+            let text = format!("{flag} {host} is given twice");
             return Err(CliError::input(text).hint(format!("node {id} needs its own host")));
         }
         if nodes.iter().any(|other| other.id == id) {
             return Err(CliError::input(format!("two nodes have the id {id}")));
+        }
+        if args.uses_host_flag() && id > SEAT_MAX {
+            let text =
+                format!("--host {host} would have seat {id}, but the last seat is {SEAT_MAX}");
+            return Err(CliError::input(text));
         }
         if let Some(seats) = args.seats
             && id > seats
@@ -153,18 +174,39 @@ fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
     } else {
         ""
     };
+    let seats_only = if args.uses_host_flag() {
+        "# A restore or repair opens the seats below, and no node joins with a token.\nseats-only = true\n"
+    } else {
+        ""
+    };
     let mut peers = String::new();
     for Node { id, host } in nodes {
         peers += &format!("{id} = \"tcp://{}\"\n", host.with_port(RAFT_PORT));
     }
     format!(
-        "{form}\n[cluster.peers]\n{peers}\n\
+        "{form}{seats_only}\n[cluster.peers]\n{peers}\n\
          # Of a new cluster only: the first module, \"kv\", \"counter\", \"work-queue\" or a file.\n\
          [genesis]\nmodule = \"kv\"\n"
     )
 }
 
-/// Writes the identity and the configuration of each node. `config_end` is the text from [`shared_config`].
+/// Writes the identity and the configuration of the seat of each `--host`. `config_end` is the text from
+/// [`shared_config`].
+fn add_hosts(
+    cluster: &ClusterFolder,
+    cluster_name: &str,
+    nodes: &[Node<'_>],
+    config_end: &str,
+) -> Result<()> {
+    for node in nodes {
+        let seat = NodeNumber::Seat(node.id);
+        let config = node_config(node.host, cluster_name, seat, OptionalPorts::Open, config_end);
+        cluster.add_seat(node.id, &[node.host.to_string()], Some(&config))?;
+    }
+    Ok(())
+}
+
+/// Like [`add_hosts`], for nodes with fixed ids.
 fn add_nodes(
     cluster: &ClusterFolder,
     cluster_name: &str,
@@ -172,7 +214,13 @@ fn add_nodes(
     config_end: &str,
 ) -> Result<()> {
     for node in nodes {
-        let config = node_config(node.host, cluster_name, NodeNumber::Id(node.id), config_end);
+        let config = node_config(
+            node.host,
+            cluster_name,
+            NodeNumber::Id(node.id),
+            OptionalPorts::Closed,
+            config_end,
+        );
         cluster.add_node(node.id, &node.host.to_string(), Some(&config))?;
     }
     Ok(())
@@ -188,7 +236,13 @@ fn add_seats(
 ) -> Result<()> {
     for seat in 1..=seats {
         if let Some(node) = nodes.iter().find(|node| node.id == seat) {
-            let config = node_config(node.host, cluster_name, NodeNumber::Seat(seat), config_end);
+            let config = node_config(
+                node.host,
+                cluster_name,
+                NodeNumber::Seat(seat),
+                OptionalPorts::Closed,
+                config_end,
+            );
             cluster.add_seat(seat, &[node.host.to_string()], Some(&config))?;
         } else {
             cluster.add_seat(seat, &[], None)?;
@@ -206,7 +260,7 @@ fn next_steps(
 ) -> String {
     let directory = args.directory.display();
     let identity = identity.display();
-    let kind = if args.seats.is_some() { "seat" } else { "node" };
+    let kind = if args.has_seats() { "seat" } else { "node" };
     // With `--seats` alone, `nodes` is empty: no host is known, and no configuration was written.
     let first = nodes.first().map_or(1, |node| node.id);
     let config = if nodes.is_empty() { "" } else { " and the configuration" };
