@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// List, show, open and close sessions
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Show the nodes of a cluster, and add, replace and remove them
+    /// Form a cluster, and show, admit and remove its nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Show the services and their partitions
@@ -88,7 +88,7 @@ pub(crate) enum Command {
     /// Carry the messages between services, until Ctrl-C or SIGTERM
     #[command(after_help = relay::HELP)]
     Relay(relay::RelayArgs),
-    /// Generate the identities of nodes, operators and clients
+    /// Generate the identities of a cluster and its seats, and renew them
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
     /// Add, list, rotate and revoke the clients and operators of a running cluster
@@ -100,7 +100,7 @@ pub(crate) enum Command {
     /// Show the data that the module has stored
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Save the data of a cluster, or start a new one with it
+    /// Save the data of a cluster to a file, for copies and tests
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Back up a cluster continuously, and go back to any moment

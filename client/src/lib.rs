@@ -22,7 +22,7 @@
 //!
 //! # Encryption
 //!
-//! A secure cluster accepts only clients with a key. `quorate identity client` creates one, and
+//! A secure cluster accepts only clients with a key. `quorate access add` creates one, and
 //! [`CurveTransport`] uses it. Without encryption, the client uses [`ZmqTransport`], which must
 //! connect only to trusted nodes. [`PlainTransport`] is the alternative.
 //!

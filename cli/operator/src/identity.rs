@@ -52,8 +52,10 @@ impl Identity {
     /// Logs a warning if the certificate expires soon.
     fn read(directory: &Path) -> Result<Self> {
         let transport = CurveTransport::from_folder(directory).map_err(|error| {
-            CliError::input(error.to_string())
-                .hint("--identity, or QUORATE_IDENTITY, names a directory from `quorate access add`, or the operator `admin` of `quorate identity new`")
+            CliError::input(error.to_string()).hint(
+                "--identity, or QUORATE_IDENTITY, names a directory from `quorate access add`,\n\
+                       or the operator `admin` of `quorate identity new`",
+            )
         })?;
         let has_certificate = directory.join(CERTIFICATE).exists();
         let tls = if has_certificate { Some(read_tls(directory)?) } else { None };

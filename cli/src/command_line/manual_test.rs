@@ -58,6 +58,22 @@ fn purpose(command: &Command) -> String {
 }
 
 #[test]
+fn help_teaches_no_older_way() {
+    let page = page();
+    for older in [
+        "cluster token",
+        "--join",
+        "identity client",
+        "identity operator",
+        "identity remove",
+        "access import",
+        "--no-auto-form",
+    ] {
+        assert!(!page.contains(older), "{older}");
+    }
+}
+
+#[test]
 fn manual_has_the_help_of_every_command() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     let page = page();

@@ -32,8 +32,8 @@ pub(crate) enum ClusterCommand {
     /// Admit a node to a seat
     #[command(subcommand)]
     Seat(SeatCommand),
-    /// Print the command with which a new host joins the cluster
-    #[command(after_help = token::HELP)]
+    /// Print the command with which a new host joins a cluster without seats
+    #[command(hide = true, after_help = token::HELP)]
     Token(TokenArgs),
     /// Remove a node for good; asks first
     #[command(after_help = remove::HELP)]

@@ -251,7 +251,8 @@ fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
 /// Returns the directory of the seat to which the node of the directory `name` has moved, if `directories` has one.
 fn seat_of_node_directory(name: &str, directories: &[String]) -> Option<String> {
     let node = name.strip_prefix("node-")?.parse().ok()?;
-    Some(seat_name(seat_of(node))).filter(|seat| directories.contains(seat))
+    let seat = seat_name(seat_of(node));
+    if directories.contains(&seat) { Some(seat) } else { None }
 }
 
 /// Tells the user how to bring changed files to the pods. Returns `None` unless the directory was generated with

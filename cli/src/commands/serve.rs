@@ -17,15 +17,14 @@ use crate::terminal::signals::Signals;
 pub(crate) const HELP: &str = "\
 Examples:
   quorate serve --config quorate.toml
-  quorate serve --config quorate.toml --insecure
-  quorate serve --config quorate.toml --join 4-...@10.0.0.1:7401,10.0.0.2:7401";
+  quorate serve --config quorate.toml --insecure";
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     source: ConfigSourceArgs,
     /// Join a running cluster, if the node has no data yet; see `quorate cluster token`
-    #[arg(long, value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN", hide = true)]
     join: Option<JoinToken>,
 }
 

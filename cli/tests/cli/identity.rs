@@ -270,7 +270,7 @@ fn restore_names_what_it_got_instead_of_a_snapshot() {
 
     // After a failed restore, the node refuses to start with empty data.
     let error = quorate(folder.path(), "serve --config c").unwrap_err();
-    assert!(error.contains("restore` failed or was interrupted"), "{error}");
+    assert!(error.contains("a restore failed or was interrupted"), "{error}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::{
 /// ZeroMQ over TCP, encrypted with CURVE.
 ///
 /// The client connects only to nodes that own the secret key of the cluster, and nodes accept only
-/// clients whose public key they know. `quorate identity client` creates a directory with the keys.
+/// clients whose public key they know. `quorate access add` creates a directory with the keys.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -40,6 +40,11 @@ impl CurveTransport {
     /// Creates a transport from the public key of the cluster and the secret key of this client.
     pub const fn new(cluster_key: PublicKey, own_key: SecretKey) -> Self {
         Self { cluster_key, own_key }
+    }
+
+    /// Returns the public key of the cluster.
+    pub const fn cluster_key(&self) -> &PublicKey {
+        &self.cluster_key
     }
 
     /// Creates a transport with the keys in the files `cluster.pub` and `curve.key` of a directory.

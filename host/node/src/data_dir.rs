@@ -33,7 +33,8 @@ pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 /// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
 pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
     cluster has a member at its address. Put the data directory of this member back, or start this node \
-    with an empty one and a token of `quorate cluster token --replaces`";
+    with an empty one, with node.seat, and with all seats in [cluster.peers]. For a cluster without seats, see \
+    docs/run/older-clusters.md";
 
 /// Refuses a data directory that a node must not start with.
 ///
@@ -42,7 +43,7 @@ pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data dire
 pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), StartError> {
     if disk.exists(RESTORING_FILE)? {
         return Err(StartError::Marked(
-            "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again. For a \
+            "a restore failed or was interrupted in this data directory. Run it again. For a \
              new cluster without data, empty the directory instead",
         ));
     }

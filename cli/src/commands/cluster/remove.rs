@@ -10,7 +10,7 @@ use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 Refused if too few of the other nodes answer. The removed node stops by itself. To use its host
-again, empty the data directory and join with a new token.
+again, empty the data directory and run `quorate cluster seat open`.
 
 Examples:
   quorate cluster remove 3";

@@ -25,7 +25,7 @@ use self::access::RestoredAccess;
 pub(crate) use self::access::RestoredAccessArgs;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
-use crate::local_node::data_dir::NEXT_STEPS;
+use crate::local_node::data_dir::next_steps;
 use crate::local_node::runtime::driver;
 use crate::options::GlobalArgs;
 use crate::snapshot_file::problems::first_chunk_problem;
@@ -68,6 +68,8 @@ pub(crate) struct RestoreOutput {
     /// Absent if the old cluster never had a list of clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<RestoredAccess>,
+    #[serde(skip)]
+    next_steps: &'static str,
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
@@ -141,14 +143,16 @@ fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     }
     let text =
         format!("cannot restore {source}: this is not node {first}, the first in [cluster.peers]");
-    let hint = if config.node.seat.is_some() {
+    let hint = if config.cluster.seats_only {
+        format!("restore only in seat {first}. The others then join with empty data directories")
+    } else if config.node.seat.is_some() {
         format!(
             "restore only in seat {first}. Then admit the others with `quorate cluster seat open`"
         )
     } else {
         format!(
             "restore on one host only: on node {first}, or here with only this host in \
-             [cluster.peers]. Then add the others with `quorate cluster token`"
+             [cluster.peers]. Then add the others as docs/run/older-clusters.md says"
         )
     };
     Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint))
@@ -208,19 +212,29 @@ impl RestoreOutput {
             time: restored.time,
             module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
             ended_sessions: restored.sessions,
+            next_steps: next_steps(config),
             access,
         }
     }
 
     pub(crate) fn text(&self) -> String {
-        let Self { data_dir, old_cluster_id, index, time, module, ended_sessions, access } = self;
+        let Self {
+            data_dir,
+            old_cluster_id,
+            index,
+            time,
+            module,
+            ended_sessions,
+            access,
+            next_steps,
+        } = self;
         let access = access.as_ref().map(RestoredAccess::text).unwrap_or_default();
         let module = module.as_deref().unwrap_or("no module");
         format!(
             "restored to {data_dir}\n\
              from cluster {old_cluster_id}, entry {index} of {time}, {module}\n\
              This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
-             {access}{NEXT_STEPS}"
+             {access}{next_steps}"
         )
     }
 }

@@ -84,16 +84,16 @@ pub enum StartError {
     /// The cluster goes on without this node.
     #[error(
         "this node was removed from the cluster. To use the host again, start it with an empty data \
-         directory and a token of `quorate cluster token`. A node in a seat needs no token, and says if \
-         it needs `quorate cluster seat open`. If another data directory has taken its seat, put that one back"
+         directory. It then says if it needs `quorate cluster seat open`. If another data directory has \
+         taken its seat, put that one back. For a cluster without seats, see docs/run/older-clusters.md"
     )]
     Removed,
     /// A member has begun a new cluster with its data.
     #[error(
         "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
-         this one. To add this host to it, start it with an empty data directory and a token of \
-         `quorate cluster token`, or open its seat. If the repair was a mistake, stop node {node} and start \
-         this node again"
+         this one. To add this host to it, start it in its seat with an empty data directory. If the \
+         repair was a mistake, stop node {node} and start this node again. For a cluster without seats, \
+         see docs/run/older-clusters.md"
     )]
     Superseded { node: NodeId },
     #[error(
