@@ -115,7 +115,8 @@ impl Members {
         }
         let warning = settings.seat.map(|_| {
             let advice = seat_advice(replaces);
-            format!("a node that joins with a token has no seat, and cannot replace itself after a lost disk. To use a seat, {advice}")
+            format!("a node that joins with a token has no seat, and cannot replace itself after a lost \
+                 disk. To use a seat, {advice}")
         });
         let secret: [u8; 16] = self.node.driver.random();
         let members = self.newest_addresses();

@@ -88,8 +88,8 @@ fn may_have_missed_changes(node: &NodeContext) -> Result<bool, Fault> {
 
 /// Waits until this node has applied all that its leader has committed.
 ///
-/// Returns earlier if the node finds no leader for as long as an election may take, or comes to a standstill. Like a node
-/// that is cut off, it then uses the list that it has, because operators need it most in such an emergency.
+/// Returns earlier if the node finds no leader for as long as an election may take, or comes to a standstill. Like a
+/// node that is cut off, it then uses the list that it has, because operators need it most in such an emergency.
 async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
     let leader_wait = 2 * node.settings.timing.election_max;
     let mut deadline = node.driver.now() + leader_wait;
