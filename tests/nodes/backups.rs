@@ -17,6 +17,7 @@
 mod fixture;
 mod histories;
 mod month;
+mod restores;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use futures::future::join;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::history::{Change, history};
-use quorate_backup::{Cause, Error, Keys, Point, Replay, Scope, verify};
+use quorate_backup::{Cause, Delay, Error, Keys, Point, Replay, Scope, verify};
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::{query, stored_modules};
@@ -276,8 +277,11 @@ async fn age_grows_only_while_commands_may_be_missing() {
         cluster.hosts.keys().for_each(|node| cluster.network.isolate(*node));
         sleep(3 * STEP).await;
         assert!(age() > 2 * STEP);
+        // No request fails, so the copier must explain the age by itself.
+        sleep(3 * STEP).await;
+        assert_eq!(backup.status.borrow().delay, Some(Delay::NoLeader));
     };
-    join(backup.copy(&cluster, 11 * STEP.as_secs()), outage).await;
+    join(backup.copy(&cluster, 14 * STEP.as_secs()), outage).await;
     backup.verify(true).await.unwrap();
 }
 
@@ -386,6 +390,45 @@ async fn idle_cluster_gets_a_daily_snapshot_and_stays_fresh() {
     }
     let verified = backup.verify(true).await.unwrap();
     assert!(backup.driver.wall_us() - verified.complete_us < 10_000_000, "{verified:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_cluster_keeps_no_entry_beyond_the_retention() {
+    let (cluster, backup) = start().await;
+    let old = call_and_copy(&cluster, &backup).await;
+    let last = call_and_copy(&cluster, &backup).await;
+
+    // No copier runs and no command arrives for much longer than the retention of an hour.
+    for _ in 0..2 {
+        pass_hours(&cluster, &backup, 18).await;
+        backup.copy(&cluster, 3).await;
+    }
+    assert!(matches!(backup.extract(old).await, Err(Error::Incomplete(_))));
+    let last_index = |path: &String| path.split('-').nth(1).unwrap().parse::<u64>().unwrap();
+    assert!(backup.store.paths("/log/").iter().all(|path| last_index(path) > last));
+
+    // The timeline goes on without its last segment.
+    let next = call_and_copy(&cluster, &backup).await;
+    backup.check(&cluster, next).await;
+    assert_eq!(backup.reader().await.timelines().len(), 1);
+    backup.verify(true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_new_key_restores_the_newest_state_at_once() {
+    let (cluster, mut backup) = start().await;
+    let first = key_pair();
+    let second = key_pair();
+    // The first key returns after it has missed entries.
+    for (recipient, keys) in [first.clone(), second, first] {
+        let snapshots_before = backup.newest().await.snapshots;
+        backup.policy.recipients = vec![recipient];
+        backup.keys = keys;
+        call_and_copy(&cluster, &backup).await;
+        let last = call_and_copy(&cluster, &backup).await;
+        backup.check(&cluster, last).await;
+        assert_eq!(backup.newest().await.snapshots, snapshots_before + 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A report of the copy is old after this time. `quorate backup run` reports at least every 30 s.
+const COPY_SECONDS_MAX: u64 = 120;
+/// A report of a verification is old after this time. `quorate backup verify` should run every night.
+const VERIFICATION_SECONDS_MAX: u64 = 48 * 3600;
+
 /// The state of an archive, as `quorate backup run` or `quorate backup verify` has found it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -50,4 +55,44 @@ pub struct ReceivedBackupReport {
     pub report: BackupReport,
     /// Time since the node received the report. It does not depend on the clock of the backup.
     pub age_seconds: u64,
+}
+
+/// The verdict on one report, for `quorate cluster status` and for the metrics of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackupReportState {
+    Ok,
+    /// The command should have reported again by now.
+    Old,
+    /// The command has failed, or has found nothing to restore.
+    Problem,
+    /// The archive has the data of a different cluster.
+    OtherCluster,
+}
+
+impl ReceivedBackupReport {
+    /// Judges the report. `own_cluster_id` is that of the node that has received it.
+    pub fn state(&self, own_cluster_id: &str) -> BackupReportState {
+        let BackupReport { kind, cluster_id, restorable, problem, .. } = &self.report;
+        let seconds_max = match kind {
+            BackupReportKind::Copy => COPY_SECONDS_MAX,
+            _ => VERIFICATION_SECONDS_MAX,
+        };
+        // A command that cannot read the archive may not know whose data it has.
+        let names_a_cluster = !cluster_id.is_empty();
+        if names_a_cluster && cluster_id != own_cluster_id {
+            BackupReportState::OtherCluster
+        } else if problem.is_some() || restorable.is_none() || !names_a_cluster {
+            BackupReportState::Problem
+        } else if self.age_seconds > seconds_max {
+            BackupReportState::Old
+        } else {
+            BackupReportState::Ok
+        }
+    }
+
+    /// Returns true for a recent report of `quorate backup run`, even if it names a problem.
+    pub fn is_from_running_copy(&self) -> bool {
+        self.report.kind == BackupReportKind::Copy && self.age_seconds <= COPY_SECONDS_MAX
+    }
 }

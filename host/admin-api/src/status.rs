@@ -43,6 +43,9 @@ pub struct Status {
     /// Hash of the state at `applied_index`, in hexadecimal.
     pub hash: String,
     pub uptime_seconds: f64,
+    /// The wall clock of the node, in RFC 3339. Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<String>,
     /// Version of Quorate.
     pub version: String,
     /// The commit from which the binary was built.

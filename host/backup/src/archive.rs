@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 use crate::log_reader::LogReader;
 use crate::names::{Name, SnapshotName, TimelineId};
 use crate::object::{Frame, Object};
+use crate::owner::Owner;
 use crate::store::Store;
 use crate::time::{Moment, show};
 use crate::tip::time_of;
@@ -99,7 +100,12 @@ impl Archive<'_> {
         self.contents.promise(self.timeline).keep_us.map(Duration::from_micros)
     }
 
-    /// Returns the position of the last entry of the newest span. Its term is 0 if only a snapshot has this entry.
+    /// Returns `None` if only releases before 0.1.4 have written this timeline, or if the record was lost.
+    pub fn owner(&self) -> Option<&Owner> {
+        self.contents.promise(self.timeline).owner.as_ref()
+    }
+
+    /// Returns the position of the last entry of the newest span. Its term is 0 if only a snapshot knows this entry.
     ///
     /// # Errors
     /// If the segment with this entry cannot be read.
@@ -107,7 +113,9 @@ impl Archive<'_> {
         let Some(span) = self.catalog.newest_span() else { return Ok(None) };
         let last_segment = self.catalog.segments.keys().rfind(|segment| segment.last == span.last);
         let Some(last_segment) = last_segment else {
-            return Ok(Some(LogPosition { term: 0, index: span.last }));
+            let tip = self.contents.promise(self.timeline).tip;
+            let term = tip.filter(|tip| tip.last == span.last).map_or(0, |tip| tip.term);
+            return Ok(Some(LogPosition { term, index: span.last }));
         };
         let object = self.read(Name::Segment(*last_segment)).await?;
         // The tip of a segment describes its last entry.

@@ -189,9 +189,9 @@ impl Catalog {
         segments.filter(move |(segment, _)| segment.last > index)
     }
 
-    /// Returns the objects that are needed only for states before the snapshot `base`. Deleting them in
-    /// this order never leaves a snapshot without its parts or its log.
-    pub(crate) fn before(&self, base: Upload) -> Vec<Name> {
+    /// Returns the snapshots before `base`, their parts, and the segments that end before the entry `first_needed`.
+    /// Deleting them in this order never leaves a snapshot without its parts or its log.
+    pub(crate) fn before(&self, base: Upload, first_needed: u64) -> Vec<Name> {
         let mut names = Vec::new();
         for snapshot in self.snapshots.iter().chain(self.broken.keys()) {
             if snapshot.upload < base {
@@ -204,9 +204,7 @@ impl Catalog {
             }
         }
         for segment in self.segments.keys() {
-            // The segment with the snapshot's own entry stays, because a copier may have to compare that entry with the
-            // cluster's log.
-            if segment.last < base.index {
+            if segment.last < first_needed {
                 names.push(Name::Segment(*segment));
             }
         }

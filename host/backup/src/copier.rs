@@ -9,6 +9,7 @@
 //!    (`snapshots.rs`), and tidies the archive (`upkeep.rs`). Both change the archive through `ledger.rs`.
 //! 3. When the log loop finds that the cluster has left the timeline, stop both loops.
 
+mod delay;
 mod ledger;
 mod log;
 mod merge;
@@ -27,14 +28,17 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::segment::LogPart;
 use tokio::sync::watch;
 
+pub use self::delay::Delay;
 use self::ledger::Ledger;
 use self::log::{Ending, LogCopy};
 pub use self::policy::Policy;
 pub use self::status::{CopyStatus, NewestEntry};
 use self::upkeep::Upkeep;
+use crate::contents::Contents;
 use crate::error::{Error, Result, StoreAction};
 use crate::names::{ClusterId, FENCE, TimelineId};
-use crate::source::Source;
+use crate::owner::Owner;
+use crate::source::{Contact, Source};
 use crate::store::{self, Store};
 use crate::tip::time_of;
 
@@ -73,15 +77,21 @@ impl Copier<'_> {
                     continue;
                 }
             };
-            diverged = match self.copy_timeline(&ledger, timeline).await {
-                Ending::Replaced => None,
-                Ending::Diverged(reason) => {
-                    self.note_failure(&Error::Cluster(format!(
-                        "timeline {timeline} ends, and a new one begins with a snapshot: {reason}"
-                    )));
-                    Some(timeline)
+            let reason = match self.copy_timeline(&ledger, timeline).await {
+                Ending::Replaced => {
+                    diverged = None;
+                    continue;
+                }
+                Ending::Diverged(reason) => reason,
+                Ending::WentBack(reason) => {
+                    ledger.note_went_back(timeline);
+                    reason
                 }
             };
+            self.note_failure(&Error::Cluster(format!(
+                "timeline {timeline} ends, and a new one begins with a snapshot: {reason}"
+            )));
+            diverged = Some(timeline);
         }
     }
 
@@ -92,9 +102,11 @@ impl Copier<'_> {
         ledger: &Ledger<'_>,
         diverged: Option<TimelineId>,
     ) -> Result<TimelineId> {
-        let cluster = self.source.connect().await?.cluster;
+        let contact = self.source.connect().await?;
+        let cluster = contact.cluster;
         ledger.refresh().await?;
-        self.check_cluster(ledger, cluster).await?;
+        self.check_cluster(ledger, &contact).await?;
+        ledger.note_contact(contact);
         let first = TimelineId::first(cluster);
         let mut timeline = ledger.contents().newest_of(cluster).unwrap_or(first);
         if diverged == Some(timeline) {
@@ -128,8 +140,9 @@ impl Copier<'_> {
     /// that has lost its disk. Otherwise the backup would look healthy while the real data expires.
     ///
     /// If the operator has named a cluster, only that one is accepted. Otherwise a cluster is accepted if the archive
-    /// has it already, if the archive is empty, or if the cluster may have inherited the archive's data.
-    async fn check_cluster(&self, ledger: &Ledger<'_>, cluster: ClusterId) -> Result<()> {
+    /// has it already, if the archive is empty, or if the cluster owns the archive and may have inherited its data.
+    async fn check_cluster(&self, ledger: &Ledger<'_>, contact: &Contact) -> Result<()> {
+        let cluster = contact.cluster;
         // The first timeline stands for the cluster, also in the archive's list of strangers.
         let timeline = TimelineId::first(cluster);
         if let Some(wanted) = &self.policy.cluster {
@@ -143,6 +156,7 @@ impl Copier<'_> {
         if is_in_archive {
             return Ok(());
         }
+        check_owner(&ledger.contents(), contact)?;
         let last_copied = ledger.contents().last_copied();
         let Some(archived) = last_copied else { return Ok(()) };
         let is_known_stranger = ledger.contents().record.strangers.contains(&timeline);
@@ -217,6 +231,23 @@ impl Copier<'_> {
     fn since(&self, moment: Instant) -> Duration {
         self.driver.now().saturating_duration_since(moment)
     }
+}
+
+/// Refuses a cluster if the archive has owners, and the cluster is none of them. Such a cluster may well have the
+/// archive's data, as a copy for tests does.
+fn check_owner(contents: &Contents, contact: &Contact) -> Result<()> {
+    let Contact { cluster, owner: candidate, .. } = contact;
+    let timelines = contents.timelines().into_iter();
+    let owners: Vec<&Owner> =
+        timelines.filter_map(|timeline| contents.promise(timeline).owner.as_ref()).collect();
+    let Some(newest) = owners.last() else { return Ok(()) };
+    if owners.iter().any(|owner| owner.is(&candidate.name, candidate.key.as_slice())) {
+        return Ok(());
+    }
+    Err(Error::Cluster(format!(
+        "the archive belongs to the cluster {newest}, and these nodes to {candidate}. Use another archive. If \
+         this cluster replaces that one, pass --cluster {cluster:.8}"
+    )))
 }
 
 /// Does what is due: lists the archive again, copies a snapshot, and *reviews* the archive (see `upkeep.rs`).

@@ -6,6 +6,7 @@
 //! - An *archive* is the set of objects (files) in one store.
 //! - A *timeline* is one history of the data. A new one begins when a cluster is restored, or when its disks are
 //!   rolled back. Each timeline has its own directory.
+//! - The *owner* of a timeline is the name and the public key of its cluster, which a restore does not change.
 //! - A *segment* is an object with consecutive log entries. A snapshot is stored as several *parts*.
 //! - A *span* is a snapshot and the entries that follow it without a gap. Every state in a span can be restored.
 //! - The *tip* is a digest of a timeline's last entries. The cluster must confirm it before anything is appended.
@@ -16,6 +17,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod access;
 mod archive;
 mod catalog;
 pub mod compare;
@@ -28,6 +30,7 @@ mod log_reader;
 mod names;
 mod object;
 mod origin;
+mod owner;
 mod reader;
 mod record;
 mod replay;
@@ -38,14 +41,16 @@ pub mod time;
 mod tip;
 mod verify;
 
+pub use access::LaterAccess;
 pub use archive::Archive;
 pub use catalog::{Catalog, Span};
 pub use contents::Loss;
-pub use copier::{Copier, CopyStatus, NewestEntry, Policy};
+pub use copier::{Copier, CopyStatus, Delay, NewestEntry, Policy};
 pub use encryption::{Keys, Recipient};
 pub use error::{Error, Result, StoreAction};
 pub use names::{ClusterId, TimelineId};
 pub use origin::{Cause, Origin};
+pub use owner::Owner;
 pub use reader::{Point, Reader};
 pub use replay::{Export, Replay, Stage};
 pub use scratch::Host;

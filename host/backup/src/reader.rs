@@ -60,6 +60,12 @@ impl<'a> Reader<'a> {
         timelines
     }
 
+    /// Returns `first`, and the timelines with a snapshot that ended after it, in this order. Ignores the selector.
+    pub(crate) fn timelines_from(&self, first: TimelineId) -> Vec<TimelineId> {
+        let timelines = self.contents.begun_timelines().into_iter();
+        timelines.skip_while(|timeline| *timeline != first).collect()
+    }
+
     /// Returns the part of the archive that belongs to one timeline.
     pub fn archive(&self, timeline: TimelineId) -> Archive<'_> {
         Archive {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::names::TimelineId;
+use crate::owner::Owner;
 use crate::store::{self, Store};
 use crate::time::HOUR_US;
 use crate::tip::Tip;
@@ -51,6 +52,15 @@ pub(crate) struct Promise {
     /// The period in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
+    /// Release 0.1.3 ignores this field and the following ones, and drops them when it writes the record.
+    #[serde(default)]
+    pub(crate) owner: Option<Owner>,
+    /// The recipients that can read a snapshot and all entries after it, and so can restore the newest state.
+    #[serde(default)]
+    pub(crate) restoring_recipients: BTreeSet<String>,
+    /// The wall time at which a copier found that the cluster had lost entries of this timeline.
+    #[serde(default)]
+    pub(crate) went_back_us: Option<u64>,
 }
 
 impl Record {
@@ -96,6 +106,16 @@ impl Promise {
         self.complete_us = self.complete_us.max(other.complete_us);
         self.since_us = self.since_us.max(other.since_us);
         self.until_us = self.until_us.max(other.until_us);
+        if self.owner.is_none() {
+            self.owner.clone_from(&other.owner);
+        }
+        self.restoring_recipients.extend(other.restoring_recipients.iter().cloned());
+        self.went_back_us = self.went_back_us.max(other.went_back_us);
+    }
+
+    /// Returns true if a recipient cannot restore the newest state before the next snapshot.
+    pub(crate) fn has_new_recipient(&self) -> bool {
+        self.recipients.iter().any(|key| !self.restoring_recipients.contains(key))
     }
 
     /// Takes the retention and the recipients from `other`, unless they are set already.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use quorate_core::access::AccessList;
 use quorate_core::apply::{EntryResult, Skip, apply_skipping};
 use quorate_core::module::Manifest;
 use quorate_core::query;
@@ -229,6 +230,11 @@ impl<'a> Replay<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the list of clients in the current state.
+    pub(crate) fn access_list(&self) -> Result<AccessList> {
+        Ok(query::access_list(&*self.scratch.state.view())?)
     }
 
     /// Applies the entries up to `last`.

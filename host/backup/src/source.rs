@@ -7,6 +7,7 @@ use quorate_storage::segment::LogPart;
 
 use crate::error::Result;
 use crate::names::ClusterId;
+use crate::owner::Owner;
 
 /// The nodes of a cluster.
 #[async_trait(?Send)]
@@ -21,9 +22,12 @@ pub trait Source {
 }
 
 /// The result of [`Source::connect`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Contact {
     pub cluster: ClusterId,
+    pub owner: Owner,
+    /// The earliest wall time among the nodes. `None` if they are older than release 0.1.4.
+    pub wall_us: Option<u64>,
     /// The end of the longest log. `None` unless a healthy leader has answered.
     pub last_index: Option<u64>,
 }

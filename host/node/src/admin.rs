@@ -139,6 +139,7 @@ async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
         metrics.certificate_expires.get_or_create(&[]).set(seconds);
     }
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
+    backup::measure(&admin);
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     // The classic format is Prometheus's text format from before OpenMetrics.

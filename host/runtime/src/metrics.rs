@@ -309,6 +309,10 @@ metrics! {
         "1 while this node refuses commands for lack of disk space, else 0";
     snapshots_exported: Counter = Counter::default(), "snapshots_exported",
         "Snapshots that operators have downloaded to the end";
+    backup_problem: Family<NoLabels, Gauge> = Family::default(), "backup_problem",
+        "1 if the backup has a problem or is silent, or its verification has failed, else 0. Absent without a report";
+    backup_verified: Family<NoLabels, Gauge> = Family::default(), "backup_verified",
+        "1 if a verification of the backup has passed in the last 48 hours, else 0. Absent without a report";
     snapshot_build_duration: Histogram = long_seconds(), "snapshot_build_duration_seconds",
         "Time to build a snapshot";
     snapshot_bytes: Gauge = Gauge::default(), "snapshot_bytes",

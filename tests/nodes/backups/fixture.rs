@@ -16,8 +16,9 @@ use age::secrecy::ExposeSecret as _;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_backup::{
-    Archive, ClusterId, Contact, Copier, CopyStatus, Error, Host, Keys, Point, Policy, Reader,
-    Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store, Verified, verify,
+    Archive, ClusterId, Contact, Copier, CopyStatus, Error, Host, Keys, Owner, Point, Policy,
+    Reader, Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store, Verified,
+    verify,
 };
 use quorate_engine::Engine;
 use quorate_node::admin::read_log;
@@ -117,7 +118,9 @@ impl Source for Cluster {
         let longest_log = self.hosts.values().map(|host| host.last_entry()).max();
         let has_leader = self.hosts.values().any(|host| host.is_serving());
         let last_index = if has_leader { longest_log } else { None };
-        Ok(Contact { cluster, last_index })
+        let owner = Owner { name: "prod".to_owned(), key: Some("key of prod".to_owned()) };
+        let wall_us = self.hosts.values().map(|host| host.driver.wall_us()).min();
+        Ok(Contact { cluster, owner, wall_us, last_index })
     }
 
     /// Returns the entries of the first node that has them. Otherwise says whether any node has purged them.

@@ -24,7 +24,7 @@ use std::{env, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_backup::{
-    ClusterId, Contact, Copier, CopyStatus, Error, Point, Policy, Replay, Result, Source,
+    ClusterId, Contact, Copier, CopyStatus, Error, Owner, Point, Policy, Replay, Result, Source,
     SourceSnapshot, Verified,
 };
 use quorate_core::query;
@@ -122,7 +122,9 @@ impl Source for Address {
     async fn connect(&self) -> Result<Contact> {
         let host = self.host()?;
         let cluster = ClusterId(host.group.log().identity().cluster);
-        Ok(Contact { cluster, last_index: Some(host.last_entry()) })
+        let wall_us = Some(host.driver.wall_us());
+        let last_index = Some(host.last_entry());
+        Ok(Contact { cluster, owner: Owner::default(), wall_us, last_index })
     }
 
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {

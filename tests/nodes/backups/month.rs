@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_backup::{ClusterId, Contact, Result, Source, SourceSnapshot};
+use quorate_backup::{ClusterId, Contact, Owner, Result, Source, SourceSnapshot};
 use quorate_core::entry::Entry;
 use quorate_core::keys;
 use quorate_core::records::{Record as _, StateMeta};
@@ -36,7 +36,12 @@ struct BusyCluster {
 #[async_trait(?Send)]
 impl Source for BusyCluster {
     async fn connect(&self) -> Result<Contact> {
-        Ok(Contact { cluster: ClusterId(CLUSTER), last_index: None })
+        Ok(Contact {
+            cluster: ClusterId(CLUSTER),
+            owner: Owner::default(),
+            wall_us: None,
+            last_index: None,
+        })
     }
 
     async fn log(&self, _: ClusterId, from: u64) -> Result<LogPart> {

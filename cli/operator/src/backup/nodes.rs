@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_admin_api::{ErrorCode, Status};
-use quorate_backup::{ClusterId, Contact, Error, Result, Source, SourceSnapshot};
+use quorate_backup::{ClusterId, Contact, Error, Owner, Result, Source, SourceSnapshot, time};
 use quorate_node::config::Endpoint;
 use quorate_storage::segment::{LogPart, Segment};
 use tokio::time::Instant;
@@ -113,7 +113,9 @@ impl Source for Nodes {
         // The best node comes first. A silent node has no preference, and comes last.
         survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(Preference::of)));
         self.remember(&survey);
-        contact_of(&survey)
+        let cluster = self.cluster();
+        let key = cluster.identity().map(|identity| identity.transport.cluster_key().to_string());
+        contact_of(&survey, key)
     }
 
     /// Asks one node after the other, until one sends entries, or the leader confirms that there are none (`End`).
@@ -184,10 +186,13 @@ fn leads(status: &Status) -> bool {
     status.leader == Some(status.node_id)
 }
 
-/// Returns the id of the cluster. If its leader has answered, also returns the last index of the longest log.
-fn contact_of(survey: &Survey) -> Result<Contact> {
-    let mut ids = survey.statuses().filter_map(|status| status.cluster_id.as_deref());
-    let Some(cluster) = ids.find_map(ClusterId::parse) else {
+/// Describes the cluster that has answered a survey. `key` is its public key, which the backup has from its identity.
+fn contact_of(survey: &Survey, key: Option<String>) -> Result<Contact> {
+    let named = survey.statuses().find_map(|status| {
+        let cluster = ClusterId::parse(status.cluster_id.as_deref()?)?;
+        Some((cluster, status.cluster_name.clone()))
+    });
+    let Some((cluster, name)) = named else {
         let mut text = "no node names its cluster".to_owned();
         for node in &survey.nodes {
             if let Err(error) = &node.status {
@@ -201,7 +206,14 @@ fn contact_of(survey: &Survey) -> Result<Contact> {
     } else {
         None
     };
-    Ok(Contact { cluster, last_index })
+    let wall_us = survey.statuses().filter_map(wall_us_of).min();
+    Ok(Contact { cluster, owner: Owner { name, key }, wall_us, last_index })
+}
+
+fn wall_us_of(status: &Status) -> Option<u64> {
+    // The second argument matters only for an age, such as `2h`.
+    let moment = time::parse(status.time.as_deref()?, 0)?;
+    Some(*moment.start())
 }
 
 fn failure_line(admin: &str, why: &dyn Display) -> String {

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_admin_api::{BackupReport, BackupReportKind, RestorableTimes};
+use quorate_admin_api::{BackupReport, BackupReportKind, RestorableTimes, Status};
 use quorate_backup::time::show;
 use quorate_backup::{CopyStatus, TimelineId};
 use quorate_runtime::drive::Driver;
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::nodes::Nodes;
 use crate::Cluster;
+use crate::survey::Survey;
 
 /// Longest pause between two reports of a copier. With the time to send one, this stays below the 30 s that nodes
 /// expect.
@@ -26,6 +27,10 @@ const REQUEST_TIME: Duration = Duration::from_secs(3);
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// A failure of the copier counts as a problem for this long.
 const FAILURE_TIME: Duration = Duration::from_secs(60);
+
+/// The parts that a verification can leave out, as its report names them.
+pub const OLDER_SNAPSHOTS: &str = "older snapshots";
+pub const REPLAY: &str = "a replay";
 
 /// The state of an archive, as a command has found it.
 #[derive(Debug)]
@@ -50,7 +55,22 @@ impl Cluster {
     ///
     /// Ignores failures: nodes of 0.1.2 refuse a report, and the status shows if one is missing.
     pub async fn report_backup(&self, kind: BackupReportKind, archive: &str, finding: Finding) {
-        let Ok(survey) = Box::pin(self.survey(Instant::now() + REQUEST_TIME)).await else { return };
+        if let Some(survey) = self.find_nodes().await {
+            self.send_finding(&survey, kind, archive, finding).await;
+        }
+    }
+
+    async fn find_nodes(&self) -> Option<Survey> {
+        Box::pin(self.survey(Instant::now() + REQUEST_TIME)).await.ok()
+    }
+
+    async fn send_finding(
+        &self,
+        survey: &Survey,
+        kind: BackupReportKind,
+        archive: &str,
+        finding: Finding,
+    ) {
         let cluster_id = match finding.restorable {
             Some(restorable) => Some(restorable.timeline.cluster.to_string()),
             None => survey.statuses().find_map(|status| status.cluster_id.clone()),
@@ -67,13 +87,61 @@ impl Cluster {
             problem: finding.problem.as_deref().map(collapse_whitespace),
             left_out: finding.left_out,
         };
-
-        let deadline = Instant::now() + REQUEST_TIME;
-        let answering = survey.nodes.iter().filter(|node| node.status.is_ok());
-        let clients: Vec<_> =
-            answering.map(|node| self.node(&node.member.admin, deadline)).collect();
-        join_all(clients.iter().map(|client| client.report_backup(&report))).await;
+        self.send_report(survey, &report, |_| true).await;
     }
+
+    /// Sends a report to each node that has answered the survey, if its status passes `needs_report`.
+    async fn send_report(
+        &self,
+        survey: &Survey,
+        report: &BackupReport,
+        needs_report: impl Fn(&Status) -> bool,
+    ) {
+        let deadline = Instant::now() + REQUEST_TIME;
+        let nodes =
+            survey.nodes.iter().filter(|node| node.status.as_ref().is_ok_and(&needs_report));
+        let clients: Vec<_> = nodes.map(|node| self.node(&node.member.admin, deadline)).collect();
+        join_all(clients.iter().map(|client| client.report_backup(report))).await;
+    }
+}
+
+/// The last verification of an archive, if it has failed.
+///
+/// Nodes keep reports only in memory. The copier repeats this one to those that have restarted, or else a restart would
+/// end the alert while the archive is still damaged.
+#[derive(Default)]
+struct FailedVerification(Option<BackupReport>);
+
+impl FailedVerification {
+    /// Takes the newest verification that the nodes have. If they have none, the known one stays.
+    fn update<'a>(&mut self, statuses: impl Iterator<Item = &'a Status>, archive: &str) {
+        let reports = statuses.flat_map(|status| &status.backup);
+        let newest = reports
+            .filter(|received| is_verification_of(&received.report, archive))
+            .min_by_key(|received| received.age_seconds);
+        let Some(newest) = newest else { return };
+        if newest.report.problem.is_none() {
+            self.0 = None;
+            return;
+        }
+        // A node keeps a failure until a verification passes that checks as much. After the loss of a private key, none
+        // can. So any verification may replace the repeated report.
+        let left_out = vec![OLDER_SNAPSHOTS.to_owned(), REPLAY.to_owned()];
+        self.0 = Some(BackupReport { left_out, ..newest.report.clone() });
+    }
+}
+
+fn is_verification_of(report: &BackupReport, archive: &str) -> bool {
+    report.kind == BackupReportKind::Verification && report.archive == archive
+}
+
+/// Returns true if the node belongs to the cluster of a `verification`, and has no verification of that archive.
+fn has_forgotten(node: &Status, verification: &BackupReport) -> bool {
+    let has_verification = node
+        .backup
+        .iter()
+        .any(|received| is_verification_of(&received.report, &verification.archive));
+    !has_verification && node.cluster_id.as_ref() == Some(&verification.cluster_id)
 }
 
 fn collapse_whitespace(text: &str) -> String {
@@ -89,13 +157,20 @@ impl Nodes {
         driver: &Driver,
     ) -> Infallible {
         let mut reported = UrgentFacts::default();
+        let mut failed = FailedVerification::default();
         loop {
             let urgent_change = status.wait_for(|status| UrgentFacts::of(status) != reported);
             let _ = timeout(REPORT_PAUSE, urgent_change).await;
             let current = status.borrow().clone();
             reported = UrgentFacts::of(&current);
             let finding = Finding::of_copier(&current, driver);
-            self.cluster().report_backup(BackupReportKind::Copy, archive, finding).await;
+            let cluster = self.cluster();
+            let Some(survey) = cluster.find_nodes().await else { continue };
+            failed.update(survey.statuses(), archive);
+            if let Some(report) = &failed.0 {
+                cluster.send_report(&survey, report, |node| has_forgotten(node, report)).await;
+            }
+            cluster.send_finding(&survey, BackupReportKind::Copy, archive, finding).await;
         }
     }
 }
@@ -138,7 +213,50 @@ fn worst_problem(status: &CopyStatus, driver: &Driver) -> Option<String> {
         return Some(message.clone());
     }
     if is_behind {
-        return Some("the archive lacks recent commands".to_owned());
+        let reason = status.delay.map(|delay| format!(": {delay}")).unwrap_or_default();
+        return Some(format!("the archive lacks recent commands{reason}"));
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn node(cluster_id: &str, reports: &Value) -> Status {
+        let status = json!({
+            "node-id": "1", "name": "node", "cluster-name": "prod", "cluster-id": cluster_id,
+            "role": "leader", "leader": "1", "term": "1", "last-log-index": "1",
+            "committed-index": "1", "applied-index": "1", "module": null, "sessions": 0,
+            "members": [], "hash": "", "uptime-seconds": 1.0, "version": "", "backup": reports,
+        });
+        serde_json::from_value(status).unwrap()
+    }
+
+    fn node_with_verification(age_seconds: u64, problem: Option<&str>) -> Status {
+        let report = json!({
+            "kind": "verification", "archive": "/a", "cluster-id": "ab",
+            "age-seconds": age_seconds, "problem": problem,
+        });
+        node("ab", &json!([report]))
+    }
+
+    #[test]
+    fn failed_verification_outlives_a_restart_until_one_passes() {
+        let mut failed = FailedVerification::default();
+        let informed = node_with_verification(60, Some("damage"));
+        failed.update(std::iter::once(&informed), "/a");
+        let restarted = node("ab", &json!([]));
+        failed.update(std::iter::once(&restarted), "/a");
+
+        let report = failed.0.clone().unwrap();
+        assert!(has_forgotten(&restarted, &report));
+        assert!(!has_forgotten(&informed, &report));
+        assert!(!has_forgotten(&node("cd", &json!([])), &report), "a restored cluster");
+
+        failed.update([informed, node_with_verification(5, None)].iter(), "/a");
+        assert!(failed.0.is_none());
+    }
 }

@@ -6,22 +6,18 @@
 use std::collections::BTreeMap;
 
 use quorate_admin_api::{
-    BackupReport, BackupReportKind, ReceivedBackupReport, RestorableTimes, Status,
+    BackupReportKind, BackupReportState, ReceivedBackupReport, RestorableTimes, Status,
 };
 use serde::Serialize;
 
 use crate::escape::one_line;
 
-/// A report of the copy is old after this time. `quorate backup run` reports at least every 30 s.
-const COPY_SECONDS_MAX: u64 = 120;
-/// A report of a verification is old after this time. `quorate backup verify` should run every night.
-const VERIFICATION_SECONDS_MAX: u64 = 48 * 3600;
 const NO_REPORT: &str =
     "backup: unknown; the nodes have no report of `quorate backup run` since they started";
 
 #[derive(Debug, Serialize)]
 pub struct BackupVerdict {
-    /// True if there is an archive, and both reports of each archive are [`ReportState::Ok`].
+    /// True if there is an archive, and both reports of each archive are [`BackupReportState::Ok`].
     ok: bool,
     /// The verdict for people.
     pub lines: Vec<String>,
@@ -37,21 +33,9 @@ struct ArchiveVerdict {
 
 #[derive(Debug, Clone, Serialize)]
 struct JudgedReport {
-    state: ReportState,
+    state: BackupReportState,
     #[serde(flatten)]
     received: ReceivedBackupReport,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum ReportState {
-    Ok,
-    /// The command should have reported again by now.
-    Old,
-    /// The command has failed, or has found nothing to restore.
-    Problem,
-    /// The archive has the data of a different cluster.
-    OtherCluster,
 }
 
 impl BackupVerdict {
@@ -59,9 +43,12 @@ impl BackupVerdict {
     pub fn new<'a>(statuses: impl Iterator<Item = &'a Status>) -> Self {
         let mut reports_by_archive = BTreeMap::<&str, Vec<JudgedReport>>::new();
         for status in statuses {
+            // A node that waits for its seat cannot know whether a report is about its cluster.
+            let Some(cluster_id) = &status.cluster_id else { continue };
             for received in &status.backup {
                 let reports = reports_by_archive.entry(&received.report.archive).or_default();
-                reports.push(JudgedReport::new(received, status));
+                let state = received.state(cluster_id);
+                reports.push(JudgedReport { state, received: received.clone() });
             }
         }
         let archives: Vec<ArchiveVerdict> = reports_by_archive
@@ -118,29 +105,8 @@ fn newest(reports: &[JudgedReport], kind: BackupReportKind) -> Option<JudgedRepo
 }
 
 impl JudgedReport {
-    /// `node` is the status of the node that has received the report.
-    fn new(received: &ReceivedBackupReport, node: &Status) -> Self {
-        let BackupReport { kind, cluster_id, restorable, problem, .. } = &received.report;
-        let seconds_max = match kind {
-            BackupReportKind::Copy => COPY_SECONDS_MAX,
-            _ => VERIFICATION_SECONDS_MAX,
-        };
-        // A command that cannot read the archive may not know whose data it has.
-        let names_a_cluster = !cluster_id.is_empty();
-        let state = if names_a_cluster && node.cluster_id.as_ref() != Some(cluster_id) {
-            ReportState::OtherCluster
-        } else if problem.is_some() || restorable.is_none() || !names_a_cluster {
-            ReportState::Problem
-        } else if received.age_seconds > seconds_max {
-            ReportState::Old
-        } else {
-            ReportState::Ok
-        };
-        Self { state, received: received.clone() }
-    }
-
     fn is_ok(&self) -> bool {
-        self.state == ReportState::Ok
+        self.state == BackupReportState::Ok
     }
 
     fn copy_text(&self) -> String {
@@ -152,15 +118,15 @@ impl JudgedReport {
             None => "nothing can be restored".to_owned(),
         };
         match self.state {
-            ReportState::Ok => range,
-            ReportState::Old => {
+            BackupReportState::Ok => range,
+            BackupReportState::Old => {
                 format!("OLD REPORT of {age} ago; is `quorate backup run` down? Then: {range}")
             }
-            ReportState::Problem if report.restorable.is_some() => {
+            BackupReportState::Problem if report.restorable.is_some() => {
                 format!("PROBLEM {age} ago: {}; apart from that, {range}", self.problem())
             }
-            ReportState::Problem => format!("PROBLEM {age} ago: {}", self.problem()),
-            ReportState::OtherCluster => {
+            BackupReportState::Problem => format!("PROBLEM {age} ago: {}", self.problem()),
+            BackupReportState::OtherCluster => {
                 format!("OTHER CLUSTER: {age} ago, the archive followed {cluster:.8}")
             }
         }
@@ -171,13 +137,15 @@ impl JudgedReport {
         let age = format_age(*age_seconds);
         let cluster = &report.cluster_id;
         match self.state {
-            ReportState::Ok if report.left_out.is_empty() => format!("verified {age} ago"),
-            ReportState::Ok => {
+            BackupReportState::Ok if report.left_out.is_empty() => format!("verified {age} ago"),
+            BackupReportState::Ok => {
                 format!("verified {age} ago, without {}", report.left_out.join(" and "))
             }
-            ReportState::Old => format!("OLD VERIFICATION of {age} ago"),
-            ReportState::Problem => format!("VERIFICATION FAILED {age} ago: {}", self.problem()),
-            ReportState::OtherCluster => {
+            BackupReportState::Old => format!("OLD VERIFICATION of {age} ago"),
+            BackupReportState::Problem => {
+                format!("VERIFICATION FAILED {age} ago: {}", self.problem())
+            }
+            BackupReportState::OtherCluster => {
                 format!("OTHER CLUSTER: the verification of {age} ago was of {cluster:.8}")
             }
         }

@@ -295,3 +295,12 @@ fn doubtful_report_of_the_backup_shows_as_what_it_is() {
         }
     }
 }
+
+#[test]
+fn node_without_a_cluster_does_not_judge_the_backup() {
+    let reports = |age| serde_json::from_value(json!([good_backup_report("copy", age)])).unwrap();
+    let member = Status { backup: reports(5), ..status(1) };
+    let empty = Status { backup: reports(4), cluster_id: None, ..status(2) };
+    let verdict = crate::health::BackupVerdict::new([member, empty].iter());
+    assert_eq!(json!(verdict)["archives"][0]["copy"]["state"], "ok");
+}

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use quorate_backup::time::{show, show_duration};
-use quorate_backup::{Reader, TimelineId};
+use quorate_backup::{Owner, Reader, TimelineId};
+use quorate_operator::escape::one_line;
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
@@ -44,6 +45,8 @@ struct SpanOutput {
     to: String,
     /// No command is missing up to this time. It is later than `to` if the cluster was idle.
     complete_until: String,
+    /// Null if the archive has not recorded it.
+    owner: Option<Owner>,
     snapshots: u64,
     bytes: u64,
 }
@@ -85,6 +88,7 @@ impl ListOutput {
                 from: show(span.from_us),
                 to: show(span.to_us),
                 complete_until: show(archive.complete_until(span)),
+                owner: archive.owner().cloned(),
                 snapshots: span.snapshots,
                 bytes: span.bytes,
             }));
@@ -103,7 +107,7 @@ impl ListOutput {
     }
 
     fn text(&self) -> String {
-        let header = ["TIMELINE", "FROM", "TO", "ENTRIES", "SNAPSHOTS", "SIZE"];
+        let header = ["TIMELINE", "FROM", "TO", "ENTRIES", "SNAPSHOTS", "SIZE", "CLUSTER"];
         let mut lines = vec![format_table(&header, self.spans.iter().map(SpanOutput::row))];
         if let Some(newest) = self.spans.last()
             && newest.complete_until != newest.to
@@ -136,6 +140,7 @@ impl SpanOutput {
             self.entries.indexes(),
             self.snapshots.to_string(),
             ByteSize(self.bytes).to_string(),
+            self.owner.as_ref().map_or_else(|| "-".to_owned(), |owner| one_line(&owner.name)),
         ]
     }
 }

@@ -51,6 +51,10 @@ fn format_metrics(status: &CopyStatus, driver: &Driver) -> String {
     if let Some(keep) = status.keep {
         page.gauge("keep_seconds", "The retention.", keep.as_secs());
     }
+    if let Some(went_back_us) = status.went_back_us {
+        let help = "Unix time at which the cluster was last found to have lost archived entries.";
+        page.gauge("went_back_time_seconds", help, went_back_us / 1_000_000);
+    }
 
     let help = "Ranges of entries that should be in the archive, and are not.";
     page.gauge("gaps", help, status.losses.len());

@@ -52,7 +52,8 @@ pub(crate) struct BackupRunArgs {
     /// recorded it
     #[arg(long, value_name = "KEY")]
     encrypt_to: Vec<String>,
-    /// Copy only the cluster whose id begins like this, even if it began empty
+    /// Copy only the cluster whose id begins like this, even if it began empty, or if the archive
+    /// belongs to another cluster
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<String>,
     /// Copy new entries this often; a loss of the cluster loses the commands of about this time

@@ -12,7 +12,7 @@ use humantime_serde::re::humantime::parse_duration;
 use quorate_admin_api::BackupReportKind;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
-use quorate_operator::backup::{Finding, Restorable};
+use quorate_operator::backup::{Finding, OLDER_SNAPSHOTS, REPLAY, Restorable};
 use serde::Serialize;
 
 use super::location::{ArchiveArgs, ArchiveSource, full_name};
@@ -136,10 +136,10 @@ fn check_age(age: Duration, end_us: u64, max_age: Option<Duration>) -> Result<()
 fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding {
     let mut left_out = Vec::new();
     if !args.all {
-        left_out.push("older snapshots".to_owned());
+        left_out.push(OLDER_SNAPSHOTS.to_owned());
     }
     if args.no_replay {
-        left_out.push("a replay".to_owned());
+        left_out.push(REPLAY.to_owned());
     }
     match result {
         Ok(Verification { verified, replaced, .. }) => Finding {

@@ -10,6 +10,7 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -23,15 +24,23 @@ use crate::encryption::Recipient;
 use crate::error::{Error, Result};
 use crate::names::{Name, TimelineId};
 use crate::object::{Frame, Object};
+use crate::owner::Owner;
 use crate::record::{self, RECORD, Record};
+use crate::source::Contact;
 use crate::store::{self, PARALLEL_REQUESTS};
-use crate::time::microseconds;
+use crate::time::{DAY_US, microseconds};
 use crate::tip::Tip;
+
+/// The record's clock follows a jump of more than a day only after this time, as the replicated time does.
+const CLOCK_JUMP_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Ledger<'a> {
     pub(super) copier: &'a Copier<'a>,
     contents: RefCell<Contents>,
     current: Cell<Option<CurrentTimeline>>,
+    /// The owner of the current timeline.
+    owner: RefCell<Owner>,
+    cluster_clock: Cell<Option<ClockReading>>,
     /// This process's changes since the last listing began. A listing that is still running may miss them.
     recent_changes: RefCell<Vec<ObjectChange>>,
     /// Paths of the objects that were found damaged. They count as missing.
@@ -53,6 +62,13 @@ struct CurrentTimeline {
     id: TimelineId,
     /// The timeline has a snapshot, and the cluster has confirmed its tip since the copier entered it.
     is_confirmed: bool,
+}
+
+/// The wall time of the nodes at one moment.
+#[derive(Clone, Copy)]
+struct ClockReading {
+    wall_us: u64,
+    read_at: Instant,
 }
 
 struct ObjectChange {
@@ -78,6 +94,8 @@ impl<'a> Ledger<'a> {
             copier,
             contents: RefCell::default(),
             current: Cell::default(),
+            owner: RefCell::default(),
+            cluster_clock: Cell::default(),
             recent_changes: RefCell::default(),
             damaged: RefCell::default(),
             expired: RefCell::default(),
@@ -186,22 +204,56 @@ impl Ledger<'_> {
             let promise = record.timelines.entry(timeline).or_default();
             let uptime = self.copier.since(self.started_at);
             self.copier.policy.apply_to(promise, uptime);
+            promise.owner = Some(self.owner.borrow().clone());
         }
     }
 
     /// Advances the record's clock, by which objects expire.
     ///
     /// If the copier's wall clock or the cluster's clock jumps ahead, the archive must not be deleted. So the record's
-    /// clock advances by the monotonic time that has passed, or up to the cluster's time in its newest entry. And it
-    /// never passes the wall clock.
+    /// clock advances by the monotonic time that has passed, or up to the cluster's time. And it never passes the
+    /// wall clock.
     fn advance_clock(&self) {
         let driver = self.copier.driver;
         let last_advance = self.clock_advanced_at.replace(driver.now());
         let passed_us = microseconds(self.copier.since(last_advance));
-        let newest_entry_us = self.copier.status.borrow().newest.map_or(0, |newest| newest.time_us);
+        let cluster_us = self.cluster_time_us();
         let mut contents = self.contents.borrow_mut();
-        let advanced_us = (contents.record.clock_us + passed_us).max(newest_entry_us);
+        let advanced_us = (contents.record.clock_us + passed_us).max(cluster_us);
         contents.record.clock_us = advanced_us.min(driver.wall_us());
+    }
+
+    /// Returns a time that the cluster has reached: that of its newest entry, or that of its wall clocks. An idle
+    /// cluster writes no entry, so only its clocks show how long no copier has run.
+    fn cluster_time_us(&self) -> u64 {
+        let newest_entry_us = self.copier.status.borrow().newest.map_or(0, |newest| newest.time_us);
+        let Some(reading) = self.cluster_clock.get() else { return newest_entry_us };
+        let is_jump = reading.wall_us > self.contents().record.clock_us.saturating_add(DAY_US);
+        if is_jump && self.copier.since(reading.read_at) < CLOCK_JUMP_DELAY {
+            return newest_entry_us;
+        }
+        newest_entry_us.max(reading.wall_us)
+    }
+
+    /// Takes the owner and the time from the cluster that is being copied, or is about to be.
+    pub(super) fn note_contact(&self, contact: Contact) {
+        let read_at = self.copier.driver.now();
+        self.cluster_clock.set(contact.wall_us.map(|wall_us| ClockReading { wall_us, read_at }));
+        self.owner.replace(contact.owner);
+    }
+
+    /// Records that the cluster has lost entries that `timeline` has.
+    pub(super) fn note_went_back(&self, timeline: TimelineId) {
+        let now_us = self.copier.driver.wall_us();
+        self.contents.borrow_mut().record.timelines.entry(timeline).or_default().went_back_us =
+            Some(now_us);
+        self.publish();
+    }
+
+    /// Records that these public keys can read a snapshot of `timeline`, and all entries after it.
+    pub(super) fn add_restoring_recipients(&self, timeline: TimelineId, keys: Vec<String>) {
+        let mut contents = self.contents.borrow_mut();
+        contents.record.timelines.entry(timeline).or_default().restoring_recipients.extend(keys);
     }
 
     /// Makes `timeline` the one that is being copied. `record` has its settings.

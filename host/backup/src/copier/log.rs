@@ -16,6 +16,7 @@ use quorate_runtime::drive::Instant;
 use quorate_storage::segment::Segment;
 use tokio::sync::Notify;
 
+use super::delay::{Delay, DelayWatch};
 use super::ledger::Ledger;
 use crate::error::{Error, Result};
 use crate::names::{Name, SegmentName, TimelineId};
@@ -35,8 +36,10 @@ const RECORD_SAVES_PER_REVIEW: u32 = 10;
 pub(super) enum Ending {
     /// The nodes belong to a different cluster, or another copier has begun the next timeline.
     Replaced,
-    /// The cluster's history differs from the timeline. The string says how.
+    /// The cluster's history cannot be compared with the timeline. The string says why.
     Diverged(String),
+    /// The cluster has lost entries that the timeline has. The string says which.
+    WentBack(String),
 }
 
 /// The next step after a round.
@@ -50,6 +53,10 @@ enum Next {
 impl Next {
     fn diverged(reason: String) -> Self {
         Self::End(Ending::Diverged(reason))
+    }
+
+    fn went_back(reason: String) -> Self {
+        Self::End(Ending::WentBack(reason))
     }
 }
 
@@ -70,6 +77,8 @@ pub(super) struct PendingSnapshot {
 pub(super) struct LogCopy<'a> {
     ledger: &'a Ledger<'a>,
     pub(super) timeline: TimelineId,
+    /// The last entry of the timeline before this copy began, or 0.
+    pub(super) end_at_start: u64,
     /// The tip that the cluster confirmed last.
     confirmed: Cell<Option<ConfirmedTip>>,
     /// The same tip, for the next round. A round takes it out, and only a confirmation by the cluster puts one back. So
@@ -83,13 +92,16 @@ pub(super) struct LogCopy<'a> {
     record_saved_at: Cell<Option<Instant>>,
     /// The listing of the archive whose gaps this copy last tried to fill, identified by its time.
     gaps_filled_for_listing: Cell<Option<Instant>>,
+    delay: DelayWatch,
 }
 
 impl<'a> LogCopy<'a> {
     pub(super) fn new(ledger: &'a Ledger<'a>, timeline: TimelineId) -> Self {
+        let end_at_start = ledger.contents().end(timeline).unwrap_or(0);
         Self {
             ledger,
             timeline,
+            end_at_start,
             confirmed: Cell::default(),
             cached: Cell::default(),
             is_first_round: Cell::new(true),
@@ -98,6 +110,7 @@ impl<'a> LogCopy<'a> {
             wake: Notify::new(),
             record_saved_at: Cell::default(),
             gaps_filled_for_listing: Cell::default(),
+            delay: DelayWatch::default(),
         }
     }
 
@@ -177,16 +190,18 @@ impl<'a> LogCopy<'a> {
             Continuation::Entries { segment, is_full } => {
                 let new_tip = self.append(tip, segment).await?;
                 self.note_confirmed(new_tip, asked_at, None);
+                self.note_delay(new_tip, Delay::OldEntries);
                 if is_full { Next::RepeatAtOnce } else { Next::Wait }
             }
             Continuation::Nothing { is_complete } => {
                 let complete_at = if is_complete { Some(asked_at) } else { None };
                 self.note_confirmed(tip, asked_at, complete_at);
+                self.note_delay(tip, Delay::NoLeader);
                 Next::Wait
             }
             Continuation::Behind => return self.check_for_rollback(tip).await,
             Continuation::Diverged => {
-                return Ok(Next::diverged(format!(
+                return Ok(Next::went_back(format!(
                     "the cluster's entry {} differs from the archive's, as if its disks were put back",
                     tip.last
                 )));
@@ -198,6 +213,14 @@ impl<'a> LogCopy<'a> {
         Ok(next)
     }
 
+    /// Explains the age of the archive by `reason`, unless the state at `tip` still needs a snapshot.
+    fn note_delay(&self, tip: Tip, reason: Delay) {
+        let copier = self.ledger.copier;
+        let newest = copier.status.borrow().newest;
+        let can_restore_tip = newest.is_some_and(|newest| newest.index >= tip.last);
+        self.delay.note(copier, if can_restore_tip { reason } else { Delay::Snapshot });
+    }
+
     /// Finds out why no node has applied the tip. Either the cluster has lost the entry, which ends the timeline, or
     /// the nodes that answer are behind, which is a temporary error.
     async fn check_for_rollback(&self, tip: Tip) -> Result<Next> {
@@ -206,7 +229,7 @@ impl<'a> LogCopy<'a> {
             && let Some(last) = contact.last_index
             && last < tip.last
         {
-            return Ok(Next::diverged(format!(
+            return Ok(Next::went_back(format!(
                 "the cluster went back from entry {} to {last}, as if its disks were put back",
                 tip.last
             )));
@@ -217,11 +240,13 @@ impl<'a> LogCopy<'a> {
     /// Returns true if the nodes belong to a different cluster, or if the archive has a later timeline. To find out the
     /// latter, it lists the archive again.
     async fn is_replaced(&self) -> Result<bool> {
-        let cluster = self.ledger.copier.source.connect().await?.cluster;
+        let contact = self.ledger.copier.source.connect().await?;
+        let cluster = contact.cluster;
         if cluster != self.timeline.cluster {
             tracing::warn!("the nodes now belong to cluster {cluster}");
             return Ok(true);
         }
+        self.ledger.note_contact(contact);
         self.ledger.refresh().await?;
         let newest = self.ledger.contents().newest_of(cluster);
         Ok(newest > Some(self.timeline))
@@ -263,6 +288,7 @@ impl<'a> LogCopy<'a> {
                 "entry {end} was purged before its successor was copied; the archive continues with a snapshot"
             )));
         }
+        self.delay.note(copier, Delay::Snapshot);
         let Some(snapshot) = self.pending_snapshot.get() else { return Ok(Next::Wait) };
         if self.tip_that_reaches(snapshot).is_some() {
             // The copy has already passed this snapshot before it broke. It needs a later one.

@@ -45,6 +45,9 @@ impl Policy {
         if !self.recipients.is_empty() {
             promise.recipients = self.recipients_as_text();
         }
+        // A key that was removed cannot read the next entries, even if it is added again.
+        let recipients = &promise.recipients;
+        promise.restoring_recipients.retain(|key| recipients.contains(key));
     }
 
     pub(super) fn recipients_as_text(&self) -> Vec<String> {

@@ -60,10 +60,18 @@ async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()
 
 /// Returns the objects that only states before `base` need. Includes damaged segments, which the catalog leaves out.
 fn objects_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Vec<Name> {
-    let mut names = ledger.contents().catalog(timeline).before(base);
+    let contents = ledger.contents();
+    // A copier must be able to compare the last entry with the cluster's log. If the record lacks its digest, the
+    // segment with the snapshot's own entry stays. Otherwise that segment goes too: in an idle cluster, it would keep
+    // deleted data forever.
+    let tip = contents.promise(timeline).tip;
+    let has_digest = tip.is_some_and(|tip| !tip.is_empty() && tip.last >= base.index);
+    let first_needed = if has_digest { base.index + 1 } else { base.index };
+
+    let mut names = contents.catalog(timeline).before(base, first_needed);
     for name in ledger.damaged(timeline) {
         if let Name::Segment(segment) = name
-            && segment.last < base.index
+            && segment.last < first_needed
         {
             names.push(name);
         }

@@ -24,8 +24,8 @@ use crate::tip::Tip;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Returns true if the newest state cannot be restored from the archive's snapshots, if the last snapshot is old, or if
-/// the log after it is long.
+/// Returns true if the newest state cannot be restored from the archive's snapshots, or not with each key. Also if the
+/// last snapshot is old, or the log after it is long.
 pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let contents = ledger.contents();
     let catalog = contents.catalog(log.timeline);
@@ -39,6 +39,10 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
 
     let has_gap_before_tip = span.last < tip.last;
     let has_lost_part = catalog.missing_part().is_some();
+    let has_new_recipient = contents.promise(log.timeline).has_new_recipient();
+    if has_gap_before_tip || has_lost_part || has_new_recipient {
+        return true;
+    }
 
     // Take a snapshot every day, or more often if the retention is shorter.
     let interval_us = contents.promise(log.timeline).keep_us.unwrap_or(DAY_US).min(DAY_US);
@@ -52,7 +56,7 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let log_bytes: u64 = catalog.segments_after(newest.upload.index).map(|(_, bytes)| bytes).sum();
     let is_log_long = log_bytes > ledger.copier.policy.log_bytes_max.max(catalog.bytes_of(newest));
 
-    has_gap_before_tip || has_lost_part || is_old || !has_recent_upload || is_log_long
+    is_old || !has_recent_upload || is_log_long
 }
 
 /// Returns the wall time in microseconds, with its lowest 16 bits randomised. So two copiers are unlikely to choose the
@@ -70,6 +74,7 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
         ledger.copier.note_failure(&Error::missing(part.path(timeline)));
     }
 
+    let recipients = ledger.contents().promise(timeline).recipients.clone();
     let snapshot = ledger.copier.source.begin_snapshot().await?;
     let id = new_upload_id(driver);
     let upload = Upload { index: snapshot.index(), id };
@@ -92,6 +97,10 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     // This empty object marks the snapshot as complete.
     ledger.put(timeline, Name::Snapshot(name), None).await?;
     ledger.confirm(tip, None);
+    // The snapshot of a node that is behind needs entries that an earlier copier has encrypted, perhaps to other keys.
+    if upload.index >= log.end_at_start {
+        ledger.add_restoring_recipients(timeline, recipients);
+    }
     tracing::info!(index = upload.index, "copied a snapshot");
     ledger.save_record().await
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_runtime::drive::{Driver, Instant};
 
+use super::delay::Delay;
 use crate::catalog::Span;
 use crate::contents::{Contents, Loss};
 use crate::names::TimelineId;
@@ -24,6 +25,10 @@ pub struct CopyStatus {
     pub failures: u64,
     /// The time and the message of the last failure.
     pub last_failure: Option<(Instant, String)>,
+    /// The reason why the archive is behind although no request fails.
+    pub delay: Option<Delay>,
+    /// The wall time at which a copier last found that the cluster had lost archived entries.
+    pub went_back_us: Option<u64>,
 }
 
 /// The newest entry that can be restored.
@@ -80,7 +85,10 @@ impl CopyStatus {
         let first_snapshots =
             contents.catalogs.values().filter_map(|catalog| catalog.snapshots.first());
         self.oldest_us = first_snapshots.map(|snapshot| snapshot.time_us).min();
+        let promises = contents.record.timelines.values();
+        self.went_back_us = promises.filter_map(|promise| promise.went_back_us).max();
         let Some(timeline) = current else {
+            self.delay = None;
             self.keep = None;
             self.newest = None;
             return;

@@ -1,16 +1,19 @@
-//! `/v1/backup`: receives the reports of `quorate backup`, and keeps the newest ones for the status of this node.
+//! `/v1/backup`: receives the reports of `quorate backup`, and keeps the newest ones for the status and the metrics.
 //!
 //! A report says how a copy to an *archive*, or a verification of that archive, has ended.
 //! The reports are only in memory. So a data directory that is restored cannot bring an outdated report with it.
 
+use std::collections::BTreeSet;
+
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use quorate_admin_api::{BackupReport, BackupReportKind, ReceivedBackupReport};
+use quorate_admin_api::{BackupReport, BackupReportKind, BackupReportState, ReceivedBackupReport};
 use quorate_runtime::drive::Instant;
 
 use super::error::HttpError;
 use super::request::JsonBody;
-use super::state::Admin;
+use super::state::{Admin, AdminState};
+use crate::context::NO_CLUSTER;
 
 pub(super) const PATH: &str = "/v1/backup";
 /// Both kinds of reports for eight archives.
@@ -66,6 +69,53 @@ fn would_hide_problem(new: &BackupReport, previous: &BackupReport) -> bool {
     previous.problem.is_some() && checks_less
 }
 
+/// The verdict on the backup, for the metrics.
+#[derive(Debug, PartialEq, Eq)]
+struct BackupHealth {
+    has_problem: bool,
+    is_verified: bool,
+}
+
+impl BackupHealth {
+    /// Judges the archives that are being copied, or all if none is. So an archive that was given up, or whose name
+    /// was mistyped once, raises no alert that only a restart could end.
+    fn of(reports: &[ReceivedBackupReport], cluster_id: &str) -> Self {
+        let archive_of = |received: &ReceivedBackupReport| received.report.archive.clone();
+        let running = reports.iter().filter(|received| received.is_from_running_copy());
+        let mut archives: BTreeSet<String> = running.map(archive_of).collect();
+        if archives.is_empty() {
+            archives = reports.iter().map(archive_of).collect();
+        }
+
+        let mut has_problem = false;
+        let mut verified_archives = 0;
+        for received in reports {
+            if !archives.contains(&received.report.archive) {
+                continue;
+            }
+            match (received.report.kind, received.state(cluster_id)) {
+                (BackupReportKind::Verification, BackupReportState::Ok) => verified_archives += 1,
+                (BackupReportKind::Verification, BackupReportState::Old)
+                | (_, BackupReportState::Ok) => {}
+                _ => has_problem = true,
+            }
+        }
+        Self { has_problem, is_verified: verified_archives == archives.len() }
+    }
+}
+
+/// Sets the metrics of the backup. A node without a report or without a cluster has none.
+pub(super) fn measure(admin: &AdminState) {
+    let cluster = admin.started().map_or(NO_CLUSTER, |group| group.log().identity().cluster);
+    let reports = admin.backup_reports.list(admin.driver.now());
+    if cluster == NO_CLUSTER || reports.is_empty() {
+        return;
+    }
+    let health = BackupHealth::of(&reports, &hex::encode(cluster));
+    admin.metrics.backup_problem.get_or_create(&[]).set(health.has_problem.into());
+    admin.metrics.backup_verified.get_or_create(&[]).set(health.is_verified.into());
+}
+
 pub(super) async fn receive(
     admin: Admin,
     JsonBody(mut report): JsonBody<BackupReport>,
@@ -95,4 +145,46 @@ fn limit_size(report: &mut BackupReport) {
 
 fn truncate(text: &mut String) {
     *text = text.chars().take(TEXT_CHARS_MAX).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn report(
+        kind: &str,
+        archive: &str,
+        age_seconds: u64,
+        problem: Option<&str>,
+    ) -> ReceivedBackupReport {
+        let report = json!({
+            "kind": kind, "archive": archive, "cluster-id": "ab", "age-seconds": age_seconds,
+            "restorable": { "from": "monday", "to": "friday" }, "problem": problem,
+        });
+        serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn metrics_show_a_backup_that_cannot_be_relied_on() {
+        let copy = || report("copy", "/a", 5, None);
+        let passed = || report("verification", "/a", 3600, None);
+        let silent = || report("copy", "/a", 600, None);
+        let moved = || report("copy", "/b", 5, None);
+        for (reports, has_problem, is_verified) in [
+            (vec![copy(), passed()], false, true),
+            (vec![copy()], false, false),
+            (vec![copy(), report("verification", "/a", 200_000, None)], false, false),
+            (vec![copy(), report("verification", "/a", 200_000, Some("damage"))], true, false),
+            (vec![report("verification", "/a", 5, Some("damage"))], true, false),
+            (vec![report("copy", "/a", 5, Some("a gap")), passed()], true, true),
+            (vec![silent(), passed()], true, true),
+            (vec![silent(), passed(), moved()], false, false),
+        ] {
+            let expected = BackupHealth { has_problem, is_verified };
+            assert_eq!(BackupHealth::of(&reports, "ab"), expected, "{reports:?}");
+        }
+        assert!(BackupHealth::of(&[copy(), passed()], "cd").has_problem);
+    }
 }

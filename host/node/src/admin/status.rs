@@ -44,6 +44,7 @@ impl AdminState {
             members: Vec::new(),
             hash: hex::encode([0; 32]),
             uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
+            time: Some(quorate_admin_api::rfc3339(self.driver.wall_us())),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: Some(BuildInfo::current().commit.to_owned()),
             clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),

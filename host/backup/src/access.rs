@@ -1,0 +1,99 @@
+//! Finds the newest list of clients in an archive. A restore takes the data back in time, but must not admit a key
+//! that was revoked later.
+//!
+//! A restore takes the later additions too. Otherwise an operator who has rotated a key would be locked out.
+
+use std::collections::BTreeSet;
+
+use quorate_core::access::AccessList;
+
+use crate::archive::Archive;
+use crate::error::Result;
+use crate::names::TimelineId;
+use crate::reader::Reader;
+use crate::replay::Replay;
+use crate::scratch::Host;
+
+/// The lists of clients that came after a state. The default says that nothing is known about them.
+#[derive(Debug, Default)]
+pub struct LaterAccess {
+    /// The last list of each timeline, oldest first.
+    pub lists: Vec<AccessList>,
+    /// True if the archive was read to its end.
+    pub is_complete: bool,
+}
+
+impl LaterAccess {
+    /// Replays the end of `timeline`, unless that is the entry `index`, and the end of each later timeline.
+    ///
+    /// The list of a cluster with a different id counts only if it names one of `cluster_keys`, so that a copy cannot
+    /// admit its clients to the original. Damage is only logged, because it may be the reason for restoring an older
+    /// state.
+    pub async fn read(
+        reader: &Reader<'_>,
+        host: &dyn Host,
+        timeline: TimelineId,
+        index: u64,
+        cluster_keys: &[[u8; 32]],
+    ) -> Self {
+        let mut access = Self { lists: Vec::new(), is_complete: true };
+        for later in reader.timelines_from(timeline) {
+            let archive = reader.archive(later);
+            if later == timeline && archive.contents.end(later) == Some(index) {
+                continue;
+            }
+            let mut list = AccessList::default();
+            if let Err(error) = Box::pin(read_last_list(&archive, host, &mut list)).await {
+                tracing::warn!(
+                    "the revocations at the end of timeline {later} are unknown, so repeat them: {error}"
+                );
+                access.is_complete = false;
+            }
+            let is_own =
+                later.cluster == timeline.cluster || cluster_keys.contains(&list.cluster_key);
+            // Version 0 is the list before its first change.
+            if is_own && list.version > 0 {
+                access.lists.push(list);
+            }
+        }
+        access
+    }
+
+    /// Returns the newest list, with the revocations of `restored` and of all lists in between. A later timeline can
+    /// lack some of them, for example if its disks were put back.
+    pub fn newest(&self, restored: &AccessList) -> AccessList {
+        let mut newest = restored.clone();
+        let mut revoked_keys: BTreeSet<[u8; 32]> =
+            restored.revoked.iter().map(|revoked| revoked.key).collect();
+        for list in &self.lists {
+            newest.version = newest.version.max(list.version);
+            newest.cluster_key = list.cluster_key;
+            newest.keys.clone_from(&list.keys);
+            for revoked in &list.revoked {
+                if revoked_keys.insert(revoked.key) {
+                    newest.revoked.push(revoked.clone());
+                }
+            }
+        }
+        newest.keys.retain(|client| !revoked_keys.contains(&client.key));
+        newest
+    }
+}
+
+/// Sets `list` to the last list of a timeline. After an error, it is the last one that the replay has reached.
+async fn read_last_list(
+    archive: &Archive<'_>,
+    host: &dyn Host,
+    list: &mut AccessList,
+) -> Result<()> {
+    if let Some(snapshot) = archive.catalog.snapshots.last()
+        && let Some(span) = archive.catalog.newest_span()
+    {
+        let mut replay = Replay::up_to(archive, host, snapshot.upload.index).await?;
+        let replayed = replay.run_to(span.last).await;
+        *list = replay.access_list()?;
+        replayed?;
+    }
+    // Fails if the newest entries are missing.
+    archive.newest().map(drop)
+}

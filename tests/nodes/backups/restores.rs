@@ -1,0 +1,134 @@
+//! Tests what an archive knows beyond the data: whose it is, whether its cluster went back, and who was revoked.
+
+use async_trait::async_trait;
+use quorate_backup::{ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot};
+use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Rights};
+use quorate_core::entry::Operation;
+use quorate_storage::segment::LogPart;
+
+use super::fixture::Backup;
+use super::{call_and_copy, flip_bit, propose, start};
+use crate::memory::Cluster;
+
+/// A cluster that describes itself differently. Its log ends at the last index that it names.
+struct Altered<'a> {
+    cluster: &'a Cluster,
+    change: fn(&mut Contact),
+}
+
+#[async_trait(?Send)]
+impl Source for Altered<'_> {
+    async fn connect(&self) -> Result<Contact> {
+        let mut contact = Source::connect(self.cluster).await?;
+        (self.change)(&mut contact);
+        Ok(contact)
+    }
+
+    async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {
+        if Some(from) > self.connect().await?.last_index {
+            return Ok(LogPart::NotApplied);
+        }
+        Source::log(self.cluster, cluster, from).await
+    }
+
+    async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>> {
+        Source::begin_snapshot(self.cluster).await
+    }
+}
+
+/// A restore gives a cluster a new id, and leaves its key.
+fn restored(contact: &mut Contact) {
+    contact.cluster = ClusterId([1; 16]);
+}
+
+/// A copy for tests has a new id and a new key, but may have the same name.
+fn staging(contact: &mut Contact) {
+    contact.cluster = ClusterId([2; 16]);
+    contact.owner.key = Some("key of staging".to_owned());
+}
+
+async fn count_timelines(backup: &Backup) -> usize {
+    backup.reader().await.timelines().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_owner_continues_an_archive_without_being_named() {
+    let (cluster, mut backup) = start().await;
+    assert_eq!(backup.reader().await.current().unwrap().owner().unwrap().name, "prod");
+
+    let before = backup.store.objects.borrow().clone();
+    backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
+    let (_, failure) = backup.status.borrow().last_failure.clone().unwrap();
+    assert!(failure.contains("key of prod") && failure.contains("--cluster 0202"), "{failure}");
+    assert_eq!(*backup.store.objects.borrow(), before);
+
+    backup.copy(&Altered { cluster: &cluster, change: restored }, 3).await;
+    assert_eq!(count_timelines(&backup).await, 2);
+
+    backup.policy.cluster = Some("0202".to_owned());
+    backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
+    assert_eq!(count_timelines(&backup).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn archive_remembers_that_its_cluster_went_back() {
+    let (cluster, backup) = start().await;
+    call_and_copy(&cluster, &backup).await;
+    assert_eq!(backup.status.borrow().went_back_us, None);
+
+    let change = |contact: &mut Contact| contact.last_index = Some(1);
+    backup.copy(&Altered { cluster: &cluster, change }, 3).await;
+    assert!(backup.status.borrow().went_back_us.is_some());
+
+    // The next process knows it too.
+    backup.copy(&cluster, 3).await;
+    assert!(backup.status.borrow().went_back_us.is_some());
+}
+
+fn operator(name: &str, key: u8) -> ClientKey {
+    let added_by = "admin".to_owned();
+    ClientKey { name: name.to_owned(), key: [key; 32], rights: Rights::Operator, added_by }
+}
+
+fn revoked(name: &str, key: u8) -> RevokedKey {
+    RevokedKey { name: name.to_owned(), key: [key; 32] }
+}
+
+async fn access_after(backup: &Backup, index: u64) -> LaterAccess {
+    let reader = backup.reader().await;
+    let timeline = reader.current().unwrap().timeline;
+    LaterAccess::read(&reader, backup, timeline, index, &[]).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_state_gets_the_newest_list_of_clients() {
+    let (cluster, backup) = start().await;
+    let index = call_and_copy(&cluster, &backup).await;
+    let add = vec![operator("successor", 2)];
+    let revoke = vec![revoked("leaver", 1)];
+    let change = AccessChange { replaces: 0, cluster_key: [9; 32], add, revoke };
+    let expected = AccessList::default().after(&change).unwrap();
+    propose(&cluster, Operation::ChangeAccess(change)).await;
+    backup.copy(&cluster, 3).await;
+
+    let later = access_after(&backup, index).await;
+    assert!(later.is_complete);
+    assert_eq!(later.newest(&AccessList::default()), expected);
+
+    // Damage at the end of the log is reported, and loses no revocation before it.
+    call_and_copy(&cluster, &backup).await;
+    flip_bit(&backup, backup.store.paths("/log/").last().unwrap());
+    let later = access_after(&backup, index).await;
+    assert!(!later.is_complete);
+    assert_eq!(later.newest(&AccessList::default()), expected);
+}
+
+#[test]
+fn revocation_holds_although_a_later_timeline_has_lost_it() {
+    let keys = vec![operator("leaver", 1)];
+    let before = AccessList { version: 1, keys, ..AccessList::default() };
+    let after =
+        AccessList { version: 2, revoked: vec![revoked("leaver", 1)], ..AccessList::default() };
+    let later = LaterAccess { lists: vec![after.clone(), before.clone()], is_complete: true };
+    assert_eq!(later.newest(&before), after);
+}
