@@ -324,6 +324,27 @@ fn archive_of_a_release_is_verified_searched_and_restored() {
 }
 
 #[test]
+fn dry_run_tries_the_whole_restore_and_leaves_the_data_directory_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("old"), "data").unwrap();
+    let dry_run = |options: &[&str]| {
+        let mut restore = Command::new(QUORATE);
+        restore.args(["backup", "restore", "--from", RELEASED, "--dry-run", "-o", "json"]);
+        restore.args(options).env("QUORATE_NODE__DATA_DIR", &data).output().unwrap()
+    };
+
+    let output = dry_run(&[]);
+    assert!(output.status.success(), "{output:?}");
+    let tried = json_lines(&output).remove(0);
+    assert_eq!(tried["dry-run"], true);
+    assert_eq!(tried["hash-checked"], true);
+    assert_fails(&dry_run(&["--entry", "9999"]), 1, "lacks the state at entry");
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+}
+
+#[test]
 fn compare_fails_if_an_answer_differs() {
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("tally.wasm");

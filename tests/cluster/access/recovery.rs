@@ -223,6 +223,48 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restore_of_an_older_state_keeps_a_revocation_and_refuses_another_cluster() {
+    let mut cluster = start(1).await;
+    let node = NodeId(1);
+    let mut backup = command(&cluster, "keys/admin", "backup run --to archive --interval 100ms");
+    let (backup, _output) = Process::with_output(&mut backup);
+    wait_until("the archive has a snapshot", async || {
+        run(&cluster, "backup verify --from archive --no-replay").status.success()
+    })
+    .await;
+    let call = |line: &str| {
+        let called: Value = serde_json::from_str(&succeeded(run(&cluster, line))).unwrap();
+        called["commit-index"].as_str().unwrap().parse::<u64>().unwrap()
+    };
+    let entry = call("call set key=a value=good -o json");
+    succeeded(run(&cluster, "access revoke billing"));
+    let last = call("call set key=a value=mistake -o json");
+    wait_until("the archive has the revocation", async || {
+        let list = succeeded(run(&cluster, "backup list --from archive -o json"));
+        let list: Value = serde_json::from_str(&list).unwrap();
+        list["spans"][0]["last-index"].as_str().unwrap().parse::<u64>().unwrap() >= last
+    })
+    .await;
+    drop(backup);
+
+    // A node with other identities needs --cluster.
+    succeeded(run(&cluster, "identity new other --node 127.0.0.1"));
+    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
+    fs::write(cluster.folder().join("other.toml"), other).unwrap();
+    let foreign = run(&cluster, "backup restore --from archive --config other.toml");
+    assert_fails(&foreign, 1, &["recovery-refused", "--cluster"]);
+
+    let restore = format!("backup restore --from archive --config node-1.toml --entry {entry}");
+    restart(&mut cluster, node, |cluster| {
+        fs::remove_dir_all(cluster.data_dir(node)).unwrap();
+        let text = succeeded(run(cluster, &restore));
+        assert!(text.contains("still revoked: billing"), "{text}");
+    })
+    .await;
+    assert_admitted(&cluster, &[node], "keys/billing", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn repaired_cluster_keeps_the_list() {
     let mut cluster = start(3).await;

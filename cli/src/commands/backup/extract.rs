@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_backup::time::{Moment, show};
-use quorate_backup::{Error, Export, Point, Replay};
+use quorate_backup::{Archive, Error, Export, Owner, Point, Reader, Replay};
 use quorate_operator::Progress;
 use quorate_operator::snapshot::{FinishError, SnapshotWriter as _};
 use serde::Serialize;
 
-use super::location::{ArchiveArgs, ArchiveSource};
+use super::location::ArchiveArgs;
 use super::moment::parse_time;
 use super::replay::{ThisHost, warn_of_damage};
 use crate::error::{CliError, Result};
@@ -68,6 +68,23 @@ impl StateArgs {
             Point::Newest
         }
     }
+
+    /// Returns the timeline with the selected state, and the index of its last entry.
+    pub(super) async fn find<'a>(&self, reader: &'a Reader<'_>) -> Result<(Archive<'a>, u64)> {
+        let (archive, index) = reader.find(&self.point()).await.map_err(|error| match error {
+            Error::Incomplete(_) if self.at.is_some() => {
+                CliError::from(error).hint("for the newest state, leave out --at")
+            }
+            error => error.into(),
+        })?;
+        if let Some(next) = reader.successor(archive.timeline) {
+            tracing::warn!(
+                "this state is from timeline {}, which {next} has replaced",
+                archive.timeline
+            );
+        }
+        Ok((archive, index))
+    }
 }
 
 /// Reads `INDEX` or `INDEX:OPERATION`. The operation is ignored, because all operations of an entry take effect
@@ -86,6 +103,8 @@ pub(super) struct ExtractOutput {
     file: String,
     cluster_id: String,
     pub(super) timeline: String,
+    /// Null if the archive has not recorded it.
+    pub(super) owner: Option<Owner>,
     index: String,
     time: String,
     /// Name and version of the active module.
@@ -101,43 +120,32 @@ pub(super) struct ExtractOutput {
 pub(crate) async fn run(args: &BackupExtractArgs, options: &GlobalArgs) -> Result {
     let source = args.state.archive.source(options)?;
     let target = Target::open(&args.file, options)?;
-    let output = extract(&args.state, &source, &args.file, &target, options).await?;
+    let store = source.open().await?;
+    let reader = args.state.archive.reader(&*store).await?;
+    let (archive, index) = args.state.find(&reader).await?;
+    let host = ThisHost::new(options)?;
+    let output = extract(&archive, index, &host, &args.file, &target).await?;
     target.print_result(&output, ExtractOutput::text, options)
 }
 
-/// Replays the archive up to the selected state, and writes that state to `target`. `file` names the target in the
+/// Replays a timeline up to the entry `index`, and writes that state to `target`. `file` names the target in the
 /// output.
 pub(super) async fn extract(
-    args: &StateArgs,
-    source: &ArchiveSource,
+    archive: &Archive<'_>,
+    index: u64,
+    host: &ThisHost,
     file: &Path,
     target: &Target,
-    options: &GlobalArgs,
 ) -> Result<ExtractOutput> {
-    let store = source.open().await?;
-    let reader = args.archive.reader(&*store).await?;
-    // `archive` is the part of the archive that belongs to one timeline.
-    let (archive, index) = reader.find(&args.point()).await.map_err(|error| match error {
-        Error::Incomplete(_) if args.at.is_some() => {
-            CliError::from(error).hint("for the newest state, leave out --at")
-        }
-        error => error.into(),
-    })?;
-    if let Some(next) = reader.successor(archive.timeline) {
-        tracing::warn!(
-            "this state is from timeline {}, which {next} has replaced",
-            archive.timeline
-        );
-    }
-    let host = ThisHost::new(options)?;
-    let export = Replay::up_to(&archive, &host, index).await?.export().await?;
+    let export = Replay::up_to(archive, host, index).await?.export().await?;
     let bytes = write_snapshot(&export, target, &host.progress).await?;
     host.progress.end();
-    warn_of_damage(&archive);
+    warn_of_damage(archive);
     Ok(ExtractOutput {
         file: file.display().to_string(),
         cluster_id: archive.timeline.cluster.to_string(),
         timeline: archive.timeline.to_string(),
+        owner: archive.owner().cloned(),
         index: index.to_string(),
         time: show(export.time_us),
         module: export.module.as_ref().map(|module| format!("{} {}", module.name, module.version)),
@@ -174,9 +182,14 @@ impl ExtractOutput {
         format!("{file}: entry {index} of {time}, module {module}\n{}", self.remarks())
     }
 
-    /// Says whether the state was checked, and warns of an unfinished migration.
+    /// Says whose state this is and whether it was checked, and warns of an unfinished migration.
     pub(super) fn remarks(&self) -> String {
-        let mut text = String::from(if self.hash_checked {
+        let timeline = &self.timeline;
+        let mut text = match &self.owner {
+            Some(owner) => format!("Timeline {timeline} has the data of the cluster {owner}.\n"),
+            None => format!("The archive has not recorded whose data timeline {timeline} has.\n"),
+        };
+        text.push_str(if self.hash_checked {
             "The hash of the data equals the cluster's."
         } else {
             "The hash of the data is NOT checked: the archive has no hash of this or a later entry."

@@ -36,6 +36,11 @@ impl ArchiveArgs {
         self.from.as_deref().filter(|from| !from.is_empty())
     }
 
+    /// Returns true if the user has chosen the data with `--cluster`.
+    pub(super) fn names_a_cluster(&self) -> bool {
+        self.cluster.as_deref().is_some_and(|selector| !selector.is_empty())
+    }
+
     /// Decides where the archive is, and opens nothing yet. Only a command without a location needs a cluster.
     pub(super) fn source(&self, options: &GlobalArgs) -> Result<ArchiveSource> {
         match self.location() {

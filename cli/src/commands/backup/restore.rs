@@ -3,12 +3,17 @@
 //! This is `quorate backup extract` to a temporary file, followed by `quorate snapshot restore`.
 
 use clap::Args;
+use quorate_backup::{LaterAccess, Owner};
+use quorate_node::config::Config;
+use quorate_node::identity;
+use quorate_operator::backup::{check_owner, cluster_keys};
 use serde::Serialize;
 
 use super::extract::{StateArgs, extract};
-use super::replay::temporary_directory;
+use super::moment::now_us;
+use super::replay::{ThisHost, temporary_directory};
 use crate::commands::snapshot::restore::{Restore, RestoreOutput, RestoredAccessArgs};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::options::GlobalArgs;
 use crate::snapshot_file::target::Target;
@@ -18,11 +23,14 @@ pub(crate) const HELP: &str = "\
 Rebuilds the state as `quorate backup extract` does, and writes it to the data directory of the
 configuration, which must be empty. Without an option, restores the newest entry. This node is then
 the only member of a new cluster. With its old configuration and identity, all clients and the
-backup keep their keys.
+backup keep their keys. The list of clients is the newest one in the archive, so revocations hold.
+The data of another cluster is restored only with --cluster.
 
-Stop all old nodes first. Run the command on one host only, as the user of the node.
+Try it with --dry-run before you delete anything. Then stop all old nodes. Run the command on one
+host only, as the user of the node.
 
 Examples:
+  quorate backup restore --from s3://backups/orders --config quorate.toml --dry-run
   quorate backup restore --from s3://backups/orders --config quorate.toml
   quorate backup restore --from s3://backups/orders --config quorate.toml --before 81204007";
 
@@ -34,6 +42,9 @@ pub(crate) struct BackupRestoreArgs {
     source: ConfigSourceArgs,
     #[command(flatten)]
     access: RestoredAccessArgs,
+    /// Restore to a temporary directory, and delete it again; the old nodes may still run
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,22 +56,68 @@ struct Output<'a> {
     timeline: &'a str,
     /// True if the archive had a hash from the cluster to compare with.
     hash_checked: bool,
+    /// Null if the archive has not recorded it.
+    owner: Option<&'a Owner>,
+    dry_run: bool,
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
-    let archive = args.state.archive.source(options)?;
-    // Begin before the long replay, so that an unsuitable data directory fails early.
+    let source = args.state.archive.source(options)?;
     let join_token = None;
-    let config = read_config(&args.source, join_token)?.config;
-    let restore = Restore::begin(config, "the backup".to_owned()).await?;
-
+    let mut config = read_config(&args.source, join_token)?.config;
     let directory = temporary_directory()?;
+    if args.dry_run {
+        check_identity(&config)?;
+        config.node.data_dir = directory.path().join("data");
+    }
+    // Begin before the long replay, so that an unsuitable data directory fails early.
+    let restore = Restore::begin(config.clone(), "the backup".to_owned()).await?;
+
+    let store = source.open().await?;
+    let reader = args.state.archive.reader(&*store).await?;
+    let (archive, index) = args.state.find(&reader).await?;
+    let timeline = archive.timeline;
+    if !args.state.archive.names_a_cluster()
+        && let Some(owner) = archive.owner()
+    {
+        check_owner(timeline, owner, &config)?;
+    }
+
+    let host = ThisHost::new(options)?;
+    let later = if args.access.can_use_list(&config) {
+        let keys: Vec<[u8; 32]> = cluster_keys(&config).iter().map(|key| *key.as_bytes()).collect();
+        LaterAccess::read(&reader, &host, timeline, index, &keys).await
+    } else {
+        LaterAccess::default()
+    };
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
-    let state = extract(&args.state, &archive, &file, &target, options).await?;
-    let restored = restore.finish(&file, args.access, options).await?;
+    let state = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
+    let restored = restore.finish(&file, args.access, &later, options).await?;
 
-    let text = format!("{}\n{}", state.remarks(), restored.text());
-    let output = Output { restored, timeline: &state.timeline, hash_checked: state.hash_checked };
+    let outcome = if args.dry_run {
+        format!(
+            "{}The restore works. This was a dry run, which has changed nothing.\n\
+             To restore this very state, pass --cluster {timeline} --entry {index}",
+            restored.contents()
+        )
+    } else {
+        restored.text()
+    };
+    let text = format!("{}\n{outcome}", state.remarks());
+    let output = Output {
+        restored,
+        timeline: &state.timeline,
+        hash_checked: state.hash_checked,
+        owner: state.owner.as_ref(),
+        dry_run: args.dry_run,
+    };
     print_result(&output, |_| text, options)
+}
+
+/// Fails if the restored node could not start with its identity, for example because its certificate has expired.
+fn check_identity(config: &Config) -> Result<()> {
+    let Some(directory) = config.security.identity.as_deref() else { return Ok(()) };
+    identity::check(directory, config.node_id(), config.node.seat, now_us())
+        .map_err(|error| CliError::input(error.to_string()).hint(error.hint))
 }

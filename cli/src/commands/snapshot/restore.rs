@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use quorate_backup::LaterAccess;
 use quorate_core::access::AccessList;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
 use quorate_node::config::Config;
@@ -76,7 +77,7 @@ pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Res
     let join_token = None;
     let config = read_config(&args.source, join_token)?.config;
     let restore = Restore::begin(config, input::name(&args.file)).await?;
-    let output = restore.finish(&args.file, args.access, options).await?;
+    let output = restore.finish(&args.file, args.access, &LaterAccess::default(), options).await?;
     print_result(&output, RestoreOutput::text, options)
 }
 
@@ -100,11 +101,12 @@ impl Restore {
         Ok(Self { config, disk, source })
     }
 
-    /// Restores the snapshot in `file`, where `-` is standard input.
+    /// Restores the snapshot in `file`, where `-` is standard input. `later` has the lists of clients that came after it.
     pub(crate) async fn finish(
         self,
         file: &Path,
         access: RestoredAccessArgs,
+        later: &LaterAccess,
         options: &GlobalArgs,
     ) -> Result<RestoreOutput> {
         let Self { config, disk, source } = self;
@@ -121,12 +123,12 @@ impl Restore {
         let progress = ProgressBar::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.first_id();
-        let keeps_client_list = |list: &AccessList| access.keeps(list, &config);
+        let choose_list = |list: &AccessList| access.choose(later.newest(list), &config);
         let restored =
-            new_cluster::restore_with(disk, &driver()?, node, snapshot, &keeps_client_list).await;
+            new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list).await;
         progress.end();
         let restored = restored.map_err(|error| restore_error(&source, &config, &error))?;
-        Ok(RestoreOutput::new(restored, &config))
+        Ok(RestoreOutput::new(restored, later, &config))
     }
 }
 
@@ -203,8 +205,8 @@ impl SnapshotSource for SnapshotStream {
 }
 
 impl RestoreOutput {
-    fn new(restored: RestoredSnapshot, config: &Config) -> Self {
-        let access = RestoredAccess::of(&restored);
+    fn new(restored: RestoredSnapshot, later: &LaterAccess, config: &Config) -> Self {
+        let access = RestoredAccess::of(&restored, later);
         Self {
             data_dir: config.node.data_dir.display().to_string(),
             old_cluster_id: hex::encode(restored.cluster),
@@ -218,23 +220,20 @@ impl RestoreOutput {
     }
 
     pub(crate) fn text(&self) -> String {
-        let Self {
-            data_dir,
-            old_cluster_id,
-            index,
-            time,
-            module,
-            ended_sessions,
-            access,
-            next_steps,
-        } = self;
+        let Self { data_dir, ended_sessions, next_steps, .. } = self;
+        format!(
+            "restored to {data_dir}\n{}\
+             This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
+             {next_steps}",
+            self.contents()
+        )
+    }
+
+    /// Returns the lines that say which data and which clients the new cluster has.
+    pub(crate) fn contents(&self) -> String {
+        let Self { old_cluster_id, index, time, module, access, .. } = self;
         let access = access.as_ref().map(RestoredAccess::text).unwrap_or_default();
         let module = module.as_deref().unwrap_or("no module");
-        format!(
-            "restored to {data_dir}\n\
-             from cluster {old_cluster_id}, entry {index} of {time}, {module}\n\
-             This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
-             {access}{next_steps}"
-        )
+        format!("from cluster {old_cluster_id}, entry {index} of {time}, {module}\n{access}")
     }
 }

@@ -13,7 +13,7 @@ use quorate_admin_api::rfc3339;
 use quorate_core::access::AccessList;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::Manifest;
-use quorate_core::records::MembershipPlan;
+use quorate_core::records::{MembershipPlan, Record as _};
 use quorate_core::snapshot::SnapshotSource;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{keys, query};
@@ -182,11 +182,11 @@ pub async fn restore(
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
-    restore_with(disk, driver, node, snapshot, &|_| true).await
+    restore_with(disk, driver, node, snapshot, &|list| Some(list.clone())).await
 }
 
-/// Restores like [`restore`], but keeps the snapshot's access list (the clients that may connect) only if
-/// `keeps_access` returns true for it.
+/// Restores like [`restore`], but replaces the snapshot's access list (the clients that may connect) with the one that
+/// `choose_access` returns for it. With `None`, the new cluster has no list.
 ///
 /// # Errors
 /// See [`ForkError`].
@@ -195,10 +195,10 @@ pub async fn restore_with(
     driver: &Driver,
     node: NodeId,
     snapshot: impl SnapshotSource,
-    keeps_access: &(dyn Fn(&AccessList) -> bool + Sync),
+    choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
 ) -> Result<RestoredSnapshot, ForkError> {
     begin_restore(&disk, driver).await?;
-    let restored = restore_files(&disk, driver, node, snapshot, keeps_access).await;
+    let restored = restore_files(&disk, driver, node, snapshot, choose_access).await;
     if restored.is_ok() {
         disk.remove(RESTORING_FILE)?
     } else {
@@ -219,7 +219,7 @@ async fn restore_files(
     driver: &Driver,
     node: NodeId,
     mut snapshot: impl SnapshotSource,
-    keeps_access: &(dyn Fn(&AccessList) -> bool + Sync),
+    choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
 ) -> Result<RestoredSnapshot, ForkError> {
     let expected = ExpectedIdentity::Node { node, new_incarnation: driver.random() };
     let (log, state) = open(driver, disk, &expected).await?;
@@ -234,9 +234,8 @@ async fn restore_files(
     let cluster = received.cluster();
     let view = received.view();
     let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
-    // Version 0 is the list before its first change.
-    let has_access_list = restored.access.version > 0;
-    restored.keeps_access = !has_access_list || keeps_access(&restored.access);
+    let access = choose_access(&restored.access);
+    restored.keeps_access = access.is_some();
     let old_membership = SavedMembership::of_snapshot(&received)?;
     let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
     drop(view);
@@ -248,11 +247,11 @@ async fn restore_files(
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
 
-    // Deleting the access list needs no log entry, because other nodes and backups start from a snapshot
+    // Changing the access list needs no log entry, because other nodes and backups start from a snapshot
     // of this node.
     let mut writes = BTreeMap::new();
-    if !restored.keeps_access {
-        writes.insert(keys::ACCESS_LIST.to_vec(), None);
+    if access.as_ref() != Some(&restored.access) {
+        writes.insert(keys::ACCESS_LIST.to_vec(), access.map(|list| list.to_bytes().into()));
     }
     // Apply the new membership right now, so that no snapshot has the old one. There, this node's id may belong to a
     // different data directory, and a node that installed such a snapshot would refuse the calls of this one.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use quorate_admin_api::KeyInfo;
-use quorate_core::access::AccessList;
+use quorate_backup::LaterAccess;
+use quorate_core::access::{AccessList, ClientKey};
 use quorate_node::access::describe;
 use quorate_node::config::Config;
 use quorate_node::identity::read_curve;
@@ -27,8 +28,18 @@ pub(crate) struct RestoredAccessArgs {
 }
 
 impl RestoredAccessArgs {
-    /// Returns true if the node with this configuration keeps `list`.
-    pub(super) fn keeps(self, list: &AccessList, config: &Config) -> bool {
+    /// Returns false if a list of clients means nothing to the node with this configuration.
+    pub(crate) fn can_use_list(self, config: &Config) -> bool {
+        self.with_access || config.security.identity.is_some()
+    }
+
+    /// Returns the list with which the node begins, or `None` if it leaves `list` out.
+    pub(super) fn choose(self, list: AccessList, config: &Config) -> Option<AccessList> {
+        // Version 0 is the empty list, before its first change.
+        if list.version == 0 || self.keeps(&list, config) { Some(list) } else { None }
+    }
+
+    fn keeps(self, list: &AccessList, config: &Config) -> bool {
         if self.with_access {
             return true;
         }
@@ -53,48 +64,76 @@ fn is_copy(list: &AccessList, config: &Config) -> bool {
     }
 }
 
-/// The list of clients in the snapshot.
+/// The newest list of clients that the restore has found.
 #[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) struct RestoredAccess {
     /// True if the restored cluster uses this list.
     kept: bool,
     keys: Vec<KeyInfo>,
     /// The names that have a revoked key.
     revoked: BTreeSet<String>,
+    /// True if the list is that at the end of an archive.
+    newest: bool,
+    /// The names of the keys that were added after the restored state.
+    added_since: BTreeSet<String>,
+    /// The names of the keys that were revoked after the restored state.
+    revoked_since: BTreeSet<String>,
 }
 
 impl RestoredAccess {
     /// Returns `None` if the old cluster never had a list of clients.
-    pub(super) fn of(restored: &RestoredSnapshot) -> Option<Self> {
-        let list = &restored.access;
+    pub(super) fn of(restored: &RestoredSnapshot, later: &LaterAccess) -> Option<Self> {
+        let old = &restored.access;
+        let list = later.newest(old);
         // Version 0 is a list that was never changed.
         if list.version == 0 {
             return None;
         }
+        let is_added = |client: &&ClientKey| old.keys.iter().all(|known| known.key != client.key);
+        // The later revocations follow the old ones.
+        let later_revocations = list.revoked.iter().skip(old.revoked.len());
         Some(Self {
             kept: restored.keeps_access,
             keys: describe(&list.keys),
             revoked: list.revoked.iter().map(|key| key.name.clone()).collect(),
+            newest: later.is_complete,
+            added_since: list.keys.iter().filter(is_added).map(|key| key.name.clone()).collect(),
+            revoked_since: later_revocations.map(|key| key.name.clone()).collect(),
         })
     }
 
     pub(super) fn text(&self) -> String {
         let keys = format_keys(&self.keys);
-        if self.kept {
+        if !self.kept {
+            let revoked = names_line(
+                "If the file has revoked keys of these names, they work again",
+                &self.revoked,
+            );
             return format!(
-                "It has the list of clients of that time, with keys that may have been revoked since.\n\
-                 Revoke them again. --without-access admits the whole file `clients` instead.\n{keys}\n"
+                "It admits only the file `clients`. This list of clients was left out (--with-access \
+                 keeps it):\n{keys}\n{revoked}"
             );
         }
-        let mut text = format!(
-            "It admits only the file `clients`. This list of clients was left out (--with-access \
-             keeps it):\n{keys}\n"
-        );
-        if !self.revoked.is_empty() {
-            let names = Vec::from_iter(self.revoked.iter().map(String::as_str)).join(", ");
-            text +=
-                &format!("If the file has revoked keys of these names, they work again: {names}\n");
-        }
-        text
+        let age = if self.newest {
+            "It has the newest list of clients in the archive.\nRepeat the changes that the backup has missed."
+        } else {
+            "It has an old list of clients, with keys that may have been revoked since.\nRevoke them again."
+        };
+        let revoked =
+            names_line("Revoked after this state, and still revoked", &self.revoked_since);
+        let added = names_line("Added after this state, and still admitted", &self.added_since);
+        format!(
+            "{age} --without-access admits the whole file `clients` instead.\n{keys}\n{revoked}{added}"
+        )
     }
+}
+
+/// Returns a line that lists `names`, or nothing if there are none.
+fn names_line(label: &str, names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    format!("{label}: {}\n", names.join(", "))
 }

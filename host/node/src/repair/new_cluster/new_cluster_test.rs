@@ -1,5 +1,4 @@
 use quorate_core::keys;
-use quorate_core::records::Record as _;
 use quorate_raft::encoding::{encode_stored_membership, membership_entry, to_log_id};
 use quorate_raft::machine;
 use quorate_raft::types::{Membership, StoredMembership};
