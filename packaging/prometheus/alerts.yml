@@ -19,6 +19,16 @@ groups:
         annotations:
           summary: The node does not answer. If it has exited, its log names the reason.
 
+      # A pod that is pending or stopped is no target, so it has no `up` for the other rules.
+      - alert: QuorateTargetsGone
+        expr: >-
+          count by (job) (last_over_time(up{job=~"(backup-|relay-)?quorate.*"}[14d]))
+          unless count by (job) (up{job=~"(backup-|relay-)?quorate.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: All nodes, the backup or the relay have vanished from the targets of Prometheus.
+
       - alert: QuorateNodeCutOff
         expr: quorate_server_has_leader == 0 and on (job) quorate_server_has_leader == 1
         for: 30s
@@ -147,7 +157,31 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The archive lacks recent commands. `journalctl -u quorate-backup` has the reason.
+          summary: The archive lacks recent commands. The log of the backup has the reason.
+
+      # A node that is cut off gets no reports, so its verdict does not count.
+      - alert: QuorateBackupUnusable
+        expr: >-
+          max by (job) (quorate_backup_problem
+          unless on (job, instance) max_over_time(quorate_server_has_leader[5m]) == 0) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The backup or its verification has failed. `quorate cluster status` has the reason.
+
+      # A node forgets the last verification when it restarts, so the rule waits for the next night.
+      - alert: QuorateBackupUnverified
+        expr: max by (job) (max_over_time(quorate_backup_verified[1h])) == 0
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: No recent verification shows that the archive can be restored.
+
+      - alert: QuorateClusterWentBack
+        expr: time() - max_over_time(quorate_backup_went_back_time_seconds[1d]) < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has lost acknowledged commands. The previous timeline of the archive still has them.
 
       - alert: QuorateBackupGap
         expr: quorate_backup_gaps > 0

@@ -39,6 +39,30 @@ tests:
           - {labels: '{alertname="QuorateNoLeader", job="quorate"}', value: 1}
           - {labels: '{alertname="QuorateNodeDown", job="quorate", instance="a"}', value: 1}
 
+  - name: the nodes, a backup and a relay vanish for more than a day, and another backup only gets a new pod
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate", instance="a"}', values: 1x10 stale}
+      - {series: 'quorate_server_has_leader{job="quorate", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="backup-quorate", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="relay-quorate", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="backup-quorate-other", instance="old"}', values: 1x10 stale}
+      - {series: 'up{job="backup-quorate-other", instance="new"}', values: _x12 1x1500}
+      - {series: 'up{job="unrelated", instance="a"}', values: 1x10 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 13m
+        exp_samples: &gone
+          - {labels: '{alertname="QuorateTargetsGone", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateTargetsGone", job="backup-quorate"}', value: 1}
+          - {labels: '{alertname="QuorateTargetsGone", job="relay-quorate"}', value: 1}
+      - expr: *firing
+        eval_time: 25h
+        exp_samples: *gone
+
   - name: a follower is cut off
     interval: 1m
     input_series:
@@ -240,6 +264,58 @@ tests:
           - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="b"}', value: 1}
           - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="c"}', value: 1}
+
+  - name: a verification fails, another backup fails briefly, and a third cannot reach a node that is cut off
+    interval: 1m
+    input_series:
+      - {series: 'quorate_backup_problem{job="quorate", instance="a"}', values: 0x4 1x20 0x5}
+      - {series: 'quorate_backup_problem{job="quorate", instance="restarted"}', values: 0x30}
+      - {series: 'quorate_server_has_leader{job="quorate", instance="a"}', values: 1x15 0 1x14}
+      - {series: 'quorate_backup_problem{job="quorate-brief", instance="a"}', values: 0x14 1x2 0x12}
+      - {series: 'quorate_backup_problem{job="quorate-cut", instance="a"}', values: 0x6 1x23}
+      - {series: 'quorate_server_has_leader{job="quorate-cut", instance="a"}', values: 1x4 0x25}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupUnusable", job="quorate"}', value: 1}
+      - expr: *firing
+        eval_time: 27m
+        exp_samples: []
+
+  - name: one archive is never verified, also across a restart of the nodes, and another one in the first night
+    interval: 5m
+    input_series:
+      - {series: 'quorate_backup_verified{job="quorate", instance="a"}', values: 0x100 stale _x2 0x230}
+      - {series: 'quorate_backup_verified{job="quorate-other", instance="a"}', values: 0x287 1x45}
+      - {series: 'quorate_backup_verified{job="quorate-other", instance="restarted"}', values: 0x333}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 25h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupUnverified", job="quorate"}', value: 1}
+
+  - name: the cluster goes back, and then its backup stops
+    interval: 1m
+    input_series:
+      - {series: 'quorate_backup_went_back_time_seconds{job="backup-quorate", instance="a"}', values: _x10 600x5 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 23h
+        exp_samples:
+          - {labels: '{alertname="QuorateClusterWentBack", job="backup-quorate", instance="a"}', value: 1}
+      - expr: *firing
+        eval_time: 25h
+        exp_samples: []
 
   - name: a backup returns with a gap after five hours, and an operator accepts it
     interval: 1m
