@@ -1,3 +1,4 @@
+{{- $labels := merge dict (.Values.monitoring.labels | default dict) (.Values.commonLabels | default dict) }}
 {{- if .Values.monitoring.podMonitor }}
 {{- /* The alert rules tell the components apart by the start of their job. */}}
 {{- range $component, $job := dict "node" "quorate" "backup" "backup-quorate" "relay" "relay-quorate" }}
@@ -7,7 +8,8 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $.Release.Name }}-{{ $component }}
-  labels: {{ toJson $.Values.monitoring.labels }}
+  labels: {{ toJson $labels }}
+  annotations: {{ $.Values.commonAnnotations | default dict | toJson }}
 spec:
   selector:
     matchLabels: {{- include "quorate.selector" (list $ $component) | nindent 6 }}
@@ -27,6 +29,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ quote .Release.Name }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  labels: {{ toJson $labels }}
+  annotations: {{ .Values.commonAnnotations | default dict | toJson }}
 spec: {{- .Files.Get "alerts.yml" | required "the chart lacks alerts.yml" | nindent 2 }}
 {{- end }}

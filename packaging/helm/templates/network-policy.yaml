@@ -4,7 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ quote .Release.Name }}
-  labels: {{- $selector | nindent 4 }}
+  {{- include "quorate.metadata" (list . "node") | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- $selector | nindent 6 }}

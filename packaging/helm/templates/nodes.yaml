@@ -2,24 +2,39 @@
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$" .Release.Name) }}
 {{- fail "the name of the release must have 1 to 40 of a-z, 0-9 and -, and begin with a letter" }}
 {{- end }}
+{{- if and .Values.exceptSeat (not .Values.stopped) }}
+{{- fail "exceptSeat needs stopped=true" }}
+{{- end }}
+{{- $probes := .Values.probes | default dict }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-config") }}
+# Only pods of the chart 0.1.3 mount this. They need it unchanged until they are replaced, and then you may delete it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-config
-  labels: {{- include "quorate.selector" $node | nindent 4 }}
-data:
-  quorate.toml: {{ toJson .Values.config }}
+  name: {{ .metadata.name }}
+  {{- include "quorate.metadata" $node | nindent 2 }}
+data: {{ toJson .data }}
+---
+{{- end }}
+# The peers are no part of the pods, so that a change of `replicas` restarts no node. With three of five members left,
+# each restart would be an outage.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-peers
+  {{- include "quorate.metadata" $node | nindent 2 }}
+data: {{- include "quorate.peers" . | trim | nindent 2 }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ quote .Release.Name }}
-  labels: {{- include "quorate.selector" $node | nindent 4 }}
+  {{- include "quorate.metadata" $node | nindent 2 }}
 spec:
-  replicas: {{ ternary 0 .Values.replicas .Values.stopped }}
+  replicas: {{ if .Values.exceptSeat }}1{{ else }}{{ ternary 0 .Values.replicas .Values.stopped }}{{ end }}
   serviceName: {{ quote .Release.Name }}
   # The index of a pod is its seat.
-  ordinals: {start: 1}
+  ordinals: {start: {{ .Values.exceptSeat | default 1 }}}
   # No node is ready before a majority runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
@@ -27,28 +42,15 @@ spec:
   selector:
     matchLabels: {{- include "quorate.selector" $node | nindent 6 }}
   template:
-    metadata:
-      {{- include "quorate.podMetadata" $node | nindent 6 }}
-        # A node reads its configuration only at its start.
-        checksum/config: {{ sha256sum .Values.config | quote }}
+    metadata: {{- include "quorate.podMetadata" $node | nindent 6 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
-      # A leader may need 40 s to hand over.
-      terminationGracePeriodSeconds: 60
-      {{- if .Values.onePerHost }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "quorate.selector" $node | nindent 18 }}
-      {{- end }}
+      {{- include "quorate.pod" $node | nindent 6 }}
+      {{- $overZones := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" }}
+      {{- $ofNodes := dict "labelSelector" (dict "matchLabels" (include "quorate.selector" $node | fromYaml)) }}
       topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "quorate.selector" $node | nindent 14 }}
+        {{- range .Values.topologySpreadConstraints | default (list $overZones) }}
+        - {{ include "quorate.override" (list $ofNodes .) }}
+        {{- end }}
       containers:
         - name: node
           image: {{ include "quorate.image" . | quote }}
@@ -63,6 +65,8 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
             {{- include "quorate.nodeEnv" . | nindent 12 }}
+          envFrom:
+            - configMapRef: {name: {{ .Release.Name }}-peers}
           ports:
             - {name: client, containerPort: 7400}
             - {name: raft, containerPort: 7401}
@@ -72,33 +76,42 @@ spec:
           # Never /readyz: a restart does not bring a majority back.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
+            {{- $liveness := dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6 }}
+            {{- include "quorate.override" (list $liveness $probes.liveness) | fromJson | toYaml | nindent 12 }}
           readinessProbe:
             # Disks fill together. The service must keep its pods then, so that clients can read, and delete data.
             httpGet: {path: "/readyz?exclude=disk_space", port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 3
+            {{- $readiness := dict "periodSeconds" 2 "timeoutSeconds" 5 "failureThreshold" 3 }}
+            {{- include "quorate.override" (list $readiness $probes.readiness) | fromJson | toYaml | nindent 12 }}
           # The service needs a moment until it sends no more requests to this pod.
           lifecycle:
             preStop:
               sleep: {seconds: 3}
-          volumeMounts: {{- include "quorate.nodeMounts" . | nindent 12 }}
+          volumeMounts:
+            - {name: {{ include "quorate.claimPrefix" . }}, mountPath: /var/lib/quorate}
+            {{- include "quorate.nodeMounts" . | nindent 12 }}
       volumes: {{- include "quorate.nodeVolumes" . | nindent 8 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
-      metadata: {name: data}
+      metadata:
+        name: {{ include "quorate.claimPrefix" . }}
+        {{- with include "quorate.claimLabels" . | fromJson }}
+        labels: {{ toJson . }}
+        {{- end }}
+        {{- with .Values.storage.annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
       spec: {{- include "quorate.claim" . | nindent 8 }}
+{{- if ne (toString .Values.disruptionBudget) "false" }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ quote .Release.Name }}
-  labels: {{- include "quorate.selector" $node | nindent 4 }}
+  {{- include "quorate.metadata" $node | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "quorate.selector" $node | nindent 6 }}
+{{- end }}

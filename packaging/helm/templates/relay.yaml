@@ -4,7 +4,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ .Release.Name }}-relay
-  labels: {{- include "quorate.selector" $relay | nindent 4 }}
+  {{- include "quorate.metadata" $relay | nindent 2 }}
 spec:
   replicas: {{ .Values.relay.replicas }}
   selector:
@@ -12,13 +12,16 @@ spec:
   template:
     metadata: {{- include "quorate.podMetadata" $relay | nindent 6 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.pod" $relay | nindent 6 }}
       containers:
         - name: relay
           image: {{ include "quorate.image" . | quote }}
           args: [relay, --services, /etc/quorate/relay/services.toml, --listen, "{{ .Values.listenAddress }}:7404"]
           {{- include "quorate.container" . | nindent 10 }}
           resources: {{ toJson .Values.relay.resources }}
+          {{- with .Values.extraEnv }}
+          env: {{ toJson . }}
+          {{- end }}
           ports:
             - {name: metrics, containerPort: 7404}
           livenessProbe:
@@ -31,6 +34,7 @@ spec:
             {{- range $index, $name := .Values.relay.identities }}
             - {name: identity-{{ $index }}, mountPath: /etc/quorate/identities/{{ $name }}, readOnly: true}
             {{- end }}
+            {{- include "quorate.items" .Values.extraVolumeMounts | indent 12 }}
       volumes:
         - name: services
           {{ include "quorate.secret" (.Values.relay.secret | default (print .Release.Name "-relay")) }}
@@ -38,4 +42,5 @@ spec:
         - name: identity-{{ $index }}
           {{ include "quorate.secret" $name }}
         {{- end }}
+        {{- include "quorate.items" .Values.extraVolumes | indent 8 }}
 {{- end }}

@@ -4,14 +4,21 @@
 {{- end }}
 {{- $repair := list . "repair" }}
 {{- $pod := print .Release.Name "-" .Values.repair.seat }}
-{{- $backup := .Values.backup }}
+{{- $claim := print (include "quorate.claimPrefix" .) "-" $pod }}
+{{- $backup := ternary .Values.backup dict (dig "archive" true .Values.repair) }}
+{{- if and .Values.repair.newClaim (not .Values.repair.seat) }}
+{{- fail "repair.newClaim needs a seat" }}
+{{- end }}
 {{- if .Values.repair.newClaim }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-{{ $pod }}
+  name: {{ $claim }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {{- include "quorate.selector" (list . "node") | nindent 4 }}
+  labels: {{ merge (include "quorate.selector" (list . "node") | fromYaml) (include "quorate.claimLabels" . | fromJson) | toJson }}
+  {{- with .Values.storage.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec: {{- include "quorate.claim" . | nindent 2 }}
 ---
 {{- end }}
@@ -20,17 +27,14 @@ kind: Job
 metadata:
   name: {{ .Release.Name }}-repair
   namespace: {{ quote .Release.Namespace }}
-  labels: {{- include "quorate.selector" $repair | nindent 4 }}
+  {{- include "quorate.metadata" $repair | nindent 2 }}
 spec:
   backoffLimit: 0
   template:
     metadata: {{- include "quorate.podMetadata" $repair | nindent 6 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.pod" $repair | nindent 6 }}
       restartPolicy: Never
-      {{- with $backup.serviceAccount }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
       containers:
         - name: repair
           image: {{ include "quorate.image" . | quote }}
@@ -40,6 +44,9 @@ spec:
           env:
             - {name: POD, value: {{ $pod }}}
             - {name: QUORATE_NODE__SEAT, value: {{ quote .Values.repair.seat }}}
+            {{- range $name, $address := include "quorate.peers" . | fromYaml }}
+            - {name: {{ $name }}, value: {{ quote $address }}}
+            {{- end }}
             {{- include "quorate.nodeEnv" . | nindent 12 }}
             {{- if $backup.enabled }}
             - {name: QUORATE_ARCHIVE, value: {{ include "quorate.archive" . }}}
@@ -49,6 +56,9 @@ spec:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
           volumeMounts:
+            {{- if .Values.repair.seat }}
+            - {name: data, mountPath: /var/lib/quorate}
+            {{- end }}
             {{- include "quorate.nodeMounts" . | nindent 12 }}
             {{- if $backup.claim }}
             - {name: archive, mountPath: /var/lib/quorate-backup}
@@ -57,8 +67,10 @@ spec:
             - {name: repair, mountPath: /etc/quorate/repair, readOnly: true}
             {{- end }}
       volumes:
+        {{- if .Values.repair.seat }}
         - name: data
-          persistentVolumeClaim: {claimName: data-{{ $pod }}}
+          persistentVolumeClaim: {claimName: {{ $claim }}}
+        {{- end }}
         {{- include "quorate.nodeVolumes" . | nindent 8 }}
         {{- with $backup.claim }}
         - name: archive

@@ -1,10 +1,11 @@
 {{- $selector := include "quorate.selector" (list . "node") }}
+{{- $service := .Values.service | default dict }}
 # Gives each node a name.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote .Release.Name }}
-  labels: {{- $selector | nindent 4 }}
+  {{- include "quorate.metadata" (list . "node" $service.headlessAnnotations) | nindent 2 }}
 spec:
   clusterIP: None
   # Nodes must find each other to become ready.
@@ -20,8 +21,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}-http
-  labels: {{- $selector | nindent 4 }}
+  {{- include "quorate.metadata" (list . "node" $service.annotations) | nindent 2 }}
 spec:
+  {{- range $name, $value := omit $service "annotations" "headlessAnnotations" }}
+  {{ $name }}: {{ toJson $value }}
+  {{- end }}
   selector: {{- $selector | nindent 4 }}
   ports:
     - {name: https, port: 7450, appProtocol: https}

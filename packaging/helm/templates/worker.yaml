@@ -8,7 +8,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ .Release.Name }}-worker
-  labels: {{- include "quorate.selector" $worker | nindent 4 }}
+  {{- include "quorate.metadata" $worker | nindent 2 }}
 spec:
   replicas: {{ .Values.worker.replicas }}
   selector:
@@ -16,7 +16,7 @@ spec:
   template:
     metadata: {{- include "quorate.podMetadata" $worker | nindent 6 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.pod" $worker | nindent 6 }}
       containers:
         - name: worker
           image: {{ .Values.worker.image | default (include "quorate.image" .) | quote }}
@@ -33,6 +33,7 @@ spec:
               valueFrom:
                 secretKeyRef: {name: {{ quote $identity }}, key: token}
             - {name: NODE_EXTRA_CA_CERTS, value: /etc/quorate/authority/ca.crt}
+            {{- include "quorate.items" .Values.extraEnv | indent 12 }}
           {{- with .Values.worker.envSecret }}
           envFrom:
             - secretRef: {name: {{ quote . }}}
@@ -41,6 +42,7 @@ spec:
             - {name: identity, mountPath: /etc/quorate/identity, readOnly: true}
             - {name: authority, mountPath: /etc/quorate/authority, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- include "quorate.items" .Values.extraVolumeMounts | indent 12 }}
       volumes:
         - name: identity
           {{ include "quorate.secret" $identity }}
@@ -50,5 +52,6 @@ spec:
             secretName: {{ .Release.Name }}-identity
             items:
               - {key: ca.crt, path: ca.crt}
-        - {name: tmp, emptyDir: {}}
+        {{- include "quorate.tmp" . | nindent 8 }}
+        {{- include "quorate.items" .Values.extraVolumes | indent 8 }}
 {{- end }}

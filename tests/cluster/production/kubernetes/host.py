@@ -63,6 +63,8 @@ class Pod:
         self.status: Json = None
         # For each volume with a Secret or ConfigMap, the version whose files it has.
         self.versions: dict[str, str] = {}
+        # True if the pod is on a host that has died.
+        self.is_dead = False
 
         # Create the pod's network namespace, with a link to the bridge `pods`.
         run("ip", "netns", "add", self.id)
@@ -92,6 +94,9 @@ class Pod:
             elif source := volume.get("configMap"):
                 found = self.host.config_maps[source["name"]]
                 files = {name: text.encode() for name, text in found["data"].items()}
+            elif source := volume.get("downwardAPI"):
+                found = {"metadata": self.metadata}
+                files = {item["path"]: self.field(item["fieldRef"]).encode() for item in source["items"]}
             else:
                 assert "emptyDir" in volume or volume["name"] in self.claims, volume
                 continue
@@ -106,14 +111,21 @@ class Pod:
                 file.chmod(source["defaultMode"] | 0o440)
                 file.rename(directory / name)
 
+    def field(self, reference: Json) -> str:
+        """Returns the field of the pod that a `fieldRef` names."""
+        fields = {"metadata.name": self.name}
+        for kind in ("labels", "annotations"):
+            fields |= {f"metadata.{kind}['{key}']": value for key, value in self.metadata.get(kind, {}).items()}
+        return fields[reference["fieldPath"]]
+
     def variables(self) -> dict[str, str]:
         """Returns the container's environment. A value can be a field of the pod, or refer to an earlier `$(NAME)`."""
-        fields = {f"metadata.labels['{key}']": value for key, value in self.metadata["labels"].items()}
-        fields["metadata.name"] = self.name
         variables: dict[str, str] = {}
+        for source in self.container.get("envFrom", []):
+            variables |= self.host.config_maps[source["configMapRef"]["name"]]["data"]
         for variable in self.container["env"]:
             if source := variable.get("valueFrom"):
-                value = fields[source["fieldRef"]["fieldPath"]]
+                value = self.field(source["fieldRef"])
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), variable["value"])
             variables[variable["name"]] = value
@@ -159,6 +171,8 @@ class Pod:
 
     def check(self) -> None:
         """Probes the container, restarts it if necessary, and reports its status."""
+        if self.is_dead:
+            return self.report("Running", is_ready=False)
         self.write_volumes()
         code = self.process.poll()
         is_running = code is None
@@ -171,7 +185,6 @@ class Pod:
                 self.end(0)
         elif self.spec["restartPolicy"] == "Never":
             phase = "Failed" if code else "Succeeded"
-            assert code == 0, f"{self.name} has failed"
         elif time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
             self.host.restarts.append(f"{self.name} has exited with code {code}")
             self.probed_at["livenessProbe"] = time.monotonic()
@@ -194,6 +207,10 @@ class Pod:
                 assert error.code in (404, 409, 422), error
                 self.status = None
 
+    def crash(self) -> None:
+        """Kills the container. Unless the pod is dead, a later check starts it again."""
+        run("podman", "kill", self.id)
+
     def end(self, seconds: int) -> None:
         """Stops the container, and kills it after `seconds`."""
         # Podman may not have created the container yet.
@@ -213,6 +230,8 @@ class Host:
         self.pods: dict[str, Pod] = {}
         # The directory of each PersistentVolumeClaim, by the claim's name.
         self.claims: dict[str, Path] = {}
+        # The zone of a claim, by its name. Other claims can be mounted in any zone.
+        self.zones: dict[str, str] = {}
         self.secrets: Json = {}
         self.config_maps: Json = {}
         # The reason for each restart of a container.
@@ -290,12 +309,14 @@ class Host:
             (volume / "lost+found").mkdir(parents=True, exist_ok=True)
 
     def start_new_pods(self, wanted: dict[str, Json]) -> None:
-        """Starts each new pod once all its claims exist."""
+        """Starts each new pod once all its claims exist. A pod with claims in two zones stays pending."""
         for uid, wanted_pod in wanted.items():
             sources = [volume.get("persistentVolumeClaim") for volume in wanted_pod["spec"]["volumes"]]
-            has_its_claims = all(source["claimName"] in self.claims for source in sources if source)
+            claims = [source["claimName"] for source in sources if source]
+            has_its_claims = all(claim in self.claims for claim in claims)
+            zones = {self.zones[claim] for claim in claims if claim in self.zones}
             is_new = uid not in self.pods and wanted_pod["status"]["phase"] == "Pending"
-            if is_new and has_its_claims:
+            if is_new and has_its_claims and len(zones) <= 1:
                 self.last_number += 1
                 self.pods[uid] = Pod(self, wanted_pod, self.last_number)
 

@@ -1,15 +1,16 @@
 """Tests packaging/helm with a real control plane, and follows docs/run/kubernetes.md.
 
-    soak.py SCENARIO QUORATE [--image TAR] [--directory DIR]
+    soak.py SCENARIO QUORATE [--pods 5] [--image TAR] [--directory DIR]
 
-Each scenario is a function of the same name. `accepts` needs only the API server (control_plane.py). `heals`, `changes`
-and `recovers` also run the pods (host.py), while a client writes. The release is `orders`, in the namespace `shop`.
+Each scenario is a function of the same name. `accepts` needs only the API server (control_plane.py). The others
+also run the pods (host.py), while a client writes. The release is `orders`, in the namespace `shop`.
 
 Needs root. The script starts itself again in namespaces of its own, whose network leads nowhere.
 """
 
 import argparse
 import contextlib
+import hashlib
 import http.client
 import json
 import os
@@ -21,20 +22,24 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import textwrap
 import threading
 import time
+import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
 from control_plane import ControlPlane, Json, run, wait_until
-from host import Host
+from host import Host, Pod
 
 SOURCES = Path(__file__).resolve().parents[4]
 # Each pod holds a *seat*, a stable position in the cluster. With a new volume, its node gets a new id: seat 2 has the
 # ids 2, 1002, 2002 and so on.
 SEAT_ID_STEP = 1000
 CHART = "packaging/helm"
+PAGE = SOURCES / "docs/run/kubernetes.md"
 ADMIN_PORT = 7402
+METRICS_PORT = 7403
 HTTP_PORT = 7450
 # Values that turn on every optional part of the chart.
 ALL_PARTS = {
@@ -52,12 +57,59 @@ ALL_PARTS = {
     "networkPolicy": {"enabled": True},
     "monitoring": {"podMonitor": True, "rules": True, "labels": {"prometheus": "main"}},
 }
+# Values for the rules of a platform.
+PLATFORM = {
+    "image": {"pullPolicy": "Always"},
+    "commonLabels": {"owner": "shop"},
+    "commonAnnotations": {"contact": "shop@example.com"},
+    "podLabels": {"mesh": "off", "app.kubernetes.io/name": "ignored"},
+    "affinity": {
+        "podAntiAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": [
+                {"topologyKey": "rack", "labelSelector": {"matchLabels": {"noisy": "yes"}}}
+            ]
+        }
+    },
+    "topologySpreadConstraints": [{"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}],
+    "serviceAccount": "default",
+    "userFromPlatform": True,
+    "podSecurityContext": {"supplementalGroups": [2000]},
+    "securityContext": {"readOnlyRootFilesystem": False},
+    "extraEnv": [{"name": "HTTPS_PROXY", "value": "http://proxy:3128"}],
+    "extraVolumes": [{"name": "trust", "configMap": {"name": "trust"}}],
+    "extraVolumeMounts": [{"name": "trust", "mountPath": "/etc/trust"}],
+    "initContainers": [
+        {
+            "name": "agent",
+            "image": "localhost/agent",
+            "restartPolicy": "Always",
+            "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+        }
+    ],
+    "tmp": {"sizeLimit": "1Gi"},
+    "podSpec": {"schedulerName": "custom", "terminationGracePeriodSeconds": 90},
+    "probes": {"liveness": {"failureThreshold": 12}},
+    "service": {"type": "NodePort", "annotations": {"balancer": "internal"}},
+    "storage": {"labels": {"snapshots": "never"}, "annotations": {"tier": "gold"}},
+    "extraObjects": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "trust"}}],
+}
 
 
 def refused(reason: str, *command: str, stdin: str = "") -> None:
     """Runs a command, which must fail with `reason` in its standard error."""
     done = subprocess.run(command, input=stdin, text=True, capture_output=True, check=False)
     assert done.returncode != 0 and reason in done.stderr, f"{command}: {done.stdout}{done.stderr}"
+
+
+def create(manifest: Json) -> None:
+    run("kubectl", "-n", "shop", "create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", **manifest}))
+
+
+def procedures() -> dict[str, list[tuple[str, str]]]:
+    """Returns the language and the text of each block of the manual, by the title of its section."""
+    sections = re.split(r"\n#{2,3} ", PAGE.read_text())[1:]
+    blocks = {text.split("\n")[0]: re.findall(r"```(sh|yaml)\n(.*?)```", text, re.DOTALL) for text in sections}
+    return {title: found for title, found in blocks.items() if found}
 
 
 def define_kind(kind: str) -> None:
@@ -75,6 +127,9 @@ def accepts(api: ControlPlane) -> None:
     """Two releases with all parts get their pods in a namespace that enforces `restricted`."""
     kubectl = ("kubectl", "-n", "shop")
     helm = ("helm", "-n", "shop")
+
+    for title in procedures():
+        assert f'follow("{title}"' in Path(__file__).read_text(), f"no scenario follows {title}"
 
     # Prepare the namespace, and check that it really enforces the policy.
     define_kind("PodMonitor")
@@ -98,6 +153,8 @@ def accepts(api: ControlPlane) -> None:
         ("replicas=4", "replicas"),
         ("backup.enable=true", "enable"),
         ("backup.claim=archive", "either backup.archive or backup.claim"),
+        ("exceptSeat=2", "needs stopped"),
+        ("podSpec.volumes[0].name=a", "must not have volumes"),
     ]:
         refused(reason, *template, "--set", value)
 
@@ -135,36 +192,100 @@ def accepts(api: ControlPlane) -> None:
     alerts = re.findall(r"alert: (\w+)", (SOURCES / "packaging/prometheus/alerts.yml").read_text())
     assert [rule["alert"] for group in spec("prometheusrule", "orders")["groups"] for rule in group["rules"]] == alerts
 
+    # The verification replays the archive, unless that is encrypted and it has no key.
+    def verification(*values: str) -> str:
+        return run(*template, "--show-only", "templates/verify.yaml", *(f"--set={value}" for value in values))
+
+    encrypted = "backup.args={--encrypt-to,age1x}"
+    assert "--no-replay" not in verification()
+    assert "--no-replay" in verification(encrypted)
+    assert "--no-replay" not in verification(encrypted, "backup.verify.keySecret=key")
+
+    follows_platform(api)
+
+
+def follows_platform(api: ControlPlane) -> None:
+    """The values for a platform reach each pod of a third release, and its other objects."""
+    Path("platform.json").write_text(json.dumps(PLATFORM))
+    release = ("stock", CHART, "-n", "shop", "-f", "all.json", "-f", "platform.json")
+    run("helm", "install", *release)
+    repair = run("helm", "template", *release, "--set=repair.args={version}", "--show-only", "templates/repair.yaml")
+    run("kubectl", "create", "-f", "-", stdin=repair)
+    run("kubectl", "-n", "shop", "create", "job", "stock-verify-now", "--from", "cronjob/stock-verify")
+
+    def pods() -> list[Json]:
+        return [pod for name, pod in api.objects("pods").items() if name.startswith("stock-")]
+
+    wait_until("the eight pods and those of both Jobs exist", lambda: len(pods()) == 10)
+    for pod in pods():
+        spec = pod["spec"]
+        (container,) = spec["containers"]
+        labels = {"owner": "shop", "mesh": "off", "app.kubernetes.io/name": "quorate"}
+        assert labels.items() <= pod["metadata"]["labels"].items(), pod
+        assert "contact" in pod["metadata"]["annotations"], pod
+        assert spec["schedulerName"] == "custom" and spec["terminationGracePeriodSeconds"] == 90, pod
+        assert "runAsUser" not in spec["securityContext"] and "supplementalGroups" in spec["securityContext"], pod
+        assert spec["initContainers"] and "podAntiAffinity" in spec["affinity"], pod
+        assert container["imagePullPolicy"] == "Always" and not container["securityContext"]["readOnlyRootFilesystem"], pod
+        assert "HTTPS_PROXY" in [variable["name"] for variable in container["env"]], pod
+        assert "trust" in [mount["name"] for mount in container["volumeMounts"]], pod
+
+    node = api.objects("pods")["stock-1"]["spec"]
+    rules = node["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert [rule["topologyKey"] for rule in rules] == ["rack", "kubernetes.io/hostname"]
+    assert "labelSelector" in node["topologySpreadConstraints"][0]
+    assert node["containers"][0]["livenessProbe"]["failureThreshold"] == 12
+    service = api.objects("services")["stock-http"]
+    assert service["spec"]["type"] == "NodePort" and {"balancer", "contact"} <= service["metadata"]["annotations"].keys()
+    claim = api.objects("persistentvolumeclaims")["data-stock-1"]["metadata"]
+    assert "snapshots" in claim["labels"] and "tier" in claim["annotations"]
+    assert "trust" in api.objects("configmaps")
+
 
 class Operator:
     """Runs the blocks of the manual in one shell, and forwards the admin port of the first pod."""
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        self.page = (SOURCES / "docs/run/kubernetes.md").read_text()
-        self.shell = subprocess.Popen(["bash", "-euo", "pipefail"], stdin=subprocess.PIPE, text=True, bufsize=1)
+        self.values: Json = {}
+        # Like the shell of a person, this one goes on after a command has failed.
+        self.shell = subprocess.Popen(["bash", "-u"], stdin=subprocess.PIPE, text=True, bufsize=1)
         threading.Thread(target=self.forward_port, daemon=True).start()
 
-    def follow(self, title: str) -> None:
-        """Runs the shell blocks of a section of the manual."""
-        section = self.page.split(f"\n## {title}\n")[1].split("\n## ")[0]
-        blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-        assert blocks, title
+    def follow(self, title: str, fails: bool = False, edits: bool = True) -> None:
+        """Runs the shell blocks of a section of the manual. With `edits`, merges its other blocks into the values."""
         print(f"\n## {title}", flush=True)
-        self.type("".join(blocks))
+        for language, text in procedures()[title]:
+            if language == "sh":
+                self.type(text, fails)
+            elif edits:
+                self.edit(text)
 
-    def type(self, script: str) -> None:
-        """Types a script into the shell, and waits until it has ended."""
+    def edit(self, yaml: str) -> None:
+        """Merges a text into values.yaml. kubectl does that, because Python's library cannot read YAML."""
+        old = json.dumps({"apiVersion": "v1", "kind": "Values", "values": self.values})
+        patch = "values:\n" + textwrap.indent(yaml, "  ")
+        new = run("kubectl", "patch", "--local", "-f", "-", "--type=merge", "-o", "json", "-p", patch, stdin=old)
+        self.values = json.loads(new)["values"]
+        self.values.setdefault("image", {})["repository"] = "localhost/quorate"
+        Path("values.yaml").write_text(json.dumps(self.values))
+
+    def type(self, script: str, fails: bool = False) -> None:
+        """Types a script into the shell, and waits until it has ended. With `fails`, it must end with an error."""
         def is_done() -> bool:
-            assert self.shell.poll() is None, f"failed: {script}"
+            assert self.shell.poll() is None, f"the shell has ended: {script}"
             assert self.host.error is None, self.host.error
             return Path("done").exists()
 
         assert self.shell.stdin
+        # The trap notices a command whose failure the script ignores.
+        self.shell.stdin.write("ignored=0\ntrap 'ignored=$?' ERR\n")
         # The redirection keeps a command from reading the rest of the shell's input.
-        self.shell.stdin.write(f"{{ {script}\n}} < /dev/null\ntouch done\n")
+        self.shell.stdin.write(f"{{ {script}\n}} < /dev/null\necho $(($? + ignored)) > code\nmv code done\n")
         wait_until(f"this has ended: {script}", is_done, 600)
+        has_failed = int(Path("done").read_text()) != 0
         Path("done").unlink()
+        assert has_failed == fails, f"{'failed' if has_failed else 'succeeded'}: {script}"
 
     def forward_port(self) -> None:
         """Stands in for `kubectl port-forward`, which would need a kubelet."""
@@ -255,11 +376,15 @@ class Writer:
             assert self.post("/v1/query/get", {"key": f"k{number}"}, {}) == {"value": str(number)}, number
 
 
-def install(host: Host) -> Operator:
-    """Installs the release and forms its cluster, as the manual says."""
+def seats(pods: int) -> set[int]:
+    return set(range(1, pods + 1))
+
+
+def install(host: Host, pods: int, values: str | None = None) -> Operator:
+    """Installs the release and forms its cluster, as the manual says. `values` replaces those of the manual."""
     operator = Operator(host)
-    Path("values.yaml").write_text("storage: {size: 1Gi}\n")
-    operator.follow("Install")
+    operator.edit(f"replicas: {pods}\n{values or ''}")
+    operator.follow("Install", edits=values is None)
     assert "ca.key" not in Path("orders/secret.yaml").read_text()
 
     def first_pod_listens() -> bool:
@@ -269,7 +394,8 @@ def install(host: Host) -> Operator:
     # Also stop waiting if the host has failed. The next step then shows its traceback.
     wait_until("the first pod listens", lambda: host.error or first_pod_listens())
     operator.follow("Form the cluster")
-    wait_for_members(host, {1, 2, 3})
+    operator.follow("Functions for the shell")
+    wait_for_members(host, seats(pods))
     return operator
 
 
@@ -301,12 +427,12 @@ def wait_for_members(host: Host, ids: set[int] | int) -> None:
     wait_until(f"the members are {ids}", is_healthy)
 
 
-def heals(host: Host) -> None:
+def heals(host: Host, pods: int) -> None:
     """Each volume in turn is lost, and then each pod is restarted. Nobody tells the cluster."""
-    operator = install(host)
+    operator = install(host, pods)
     writer = Writer(host)
-    members = {1, 2, 3}
-    for seat in (1, 2, 3):
+    members = seats(pods)
+    for seat in sorted(members):
         writer.wait_for_progress()
         began = time.monotonic()
         run("kubectl", "-n", "shop", "delete", "pvc", f"data-orders-{seat}", "--wait=false")
@@ -330,9 +456,9 @@ def heals(host: Host) -> None:
     assert not host.restarts, host.restarts
 
 
-def changes(host: Host) -> None:
-    """Follows the sections of the manual during which the cluster keeps serving."""
-    operator = install(host)
+def changes(host: Host, pods: int) -> None:
+    """Follows the sections of the manual for planned changes, during which the cluster keeps serving."""
+    operator = install(host, pods)
     writer = Writer(host)
 
     def certificate() -> bytes | None:
@@ -344,20 +470,27 @@ def changes(host: Host) -> None:
     operator.follow("Call it")
     wait_until("a node has its new certificate", lambda: certificate() != old)
 
-    operator.follow("A lost volume")
-    wait_for_members(host, {1, 1002, 3})
-
     # A changed configuration replaces all pods.
-    operator.type("""echo 'config: "log.format = \\"json\\""' >> values.yaml""")
+    operator.edit("config: log.format = 'text'")
     addresses = set(host.services["orders"])
     operator.follow("Upgrade")
     assert addresses.isdisjoint(host.services["orders"])
-
-    operator.follow("Grow")
-    wait_for_members(host, {1, 1002, 3, 1004, 1005})
     assert not host.restarts, host.restarts
+
+    # No change of the size replaces one of the first three pods, not even a rollback.
+    first_pods = [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
+    if pods == 5:
+        operator.follow("Shrink")
+        wait_for_members(host, seats(3))
+    operator.follow("Grow")
+    wait_for_members(host, 5)
+    operator.type("helm -n shop rollback orders")
+    wait_until("two pods have stopped", lambda: len(host.services["orders"]) == 3)
+    writer.wait_for_progress()
     operator.follow("Shrink")
-    wait_for_members(host, {1, 1002, 3})
+    wait_for_members(host, seats(3))
+    assert first_pods == [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
+    assert host.api.objects("persistentvolumeclaims").keys() == {f"data-orders-{seat}" for seat in (1, 2, 3)}
 
     # Deployments and changes of access work through the forwarded port.
     operator.type(f"q module deploy {SOURCES}/modules/prebuilt/kv.wasm --timeout 5m\nq cluster hash")
@@ -366,35 +499,241 @@ def changes(host: Host) -> None:
     writer.check()
 
 
-def recovers(host: Host) -> None:
-    """Follows the sections of the manual for which the cluster stops."""
-    operator = install(host)
+def survives(host: Host, pods: int) -> None:
+    """Follows the sections of the manual for emergencies in which a majority is left."""
+    default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    head = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "growing", "annotations": default}}
+    create({**head, "provisioner": "example.com/none", "allowVolumeExpansion": True})
+    operator = install(host, pods)
     writer = Writer(host)
 
-    # Start a backup to a volume, and wait until it has all commands.
+    def running(seat: int) -> Pod:
+        pod = host.pod(f"orders-{seat}")
+        assert pod, seat
+        return pod
+
+    # A wrong configuration stops the last pod. The first one still restarts with the right configuration.
+    operator.edit("config: no.such.key = 1")
+    operator.type("apply")
+    wait_until("the last pod fails", lambda: any(reason.startswith(f"orders-{pods} ") for reason in host.restarts))
+    first = running(1)
+    first.crash()
+    wait_until("the first pod restarts", lambda: any(reason.startswith("orders-1 ") for reason in host.restarts))
+    wait_until("it is ready again", lambda: is_listening(first.address) and first.status == ("Running", True))
+    writer.wait_for_progress()
+
+    # While the last pod is down, the manual gives up no other volume.
+    claims = dict(host.claims)
+    operator.follow("A lost volume", fails=True)
+    assert host.claims == claims
+    operator.edit("config: log.format = 'text'")
+    operator.follow("A wrong configuration")
+    wait_for_members(host, seats(pods))
+
+    # A pod on a dead host outlasts its deletion. Afterwards it comes back with its data.
+    dead = running(2)
+    dead.is_dead = True
+    dead.crash()
+    create({"kind": "Node", "metadata": {"name": "dead"}})
+    create({"kind": "Binding", "metadata": {"name": "orders-2"}, "target": {"kind": "Node", "name": "dead"}})
+    operator.type("kubectl -n shop delete pod orders-2 --timeout 5s", fails=True)
+    operator.follow("A dead host")
+    wait_for_members(host, seats(pods))
+
+    # The claims grow while the pods run, and a replaced claim has the new size too.
+    bind_claims(host.api)
+    addresses = set(host.services["orders"])
+    operator.follow("Enlarge the volumes")
+    operator.type("kubectl -n shop rollout status statefulset/orders")
+    assert addresses == set(host.services["orders"])
+    operator.follow("A lost volume")
+    wait_for_members(host, seats(pods) - {2} | {2 + SEAT_ID_STEP})
+    specs = [claim["spec"] for claim in host.api.objects("persistentvolumeclaims").values()]
+    assert [spec["resources"]["requests"]["storage"] for spec in specs] == ["40Gi"] * pods
+
+    writer.stop()
+    writer.check()
+
+
+def bind_claims(api: ControlPlane) -> None:
+    """Creates a PersistentVolume for each claim, because only a bound claim can be enlarged."""
+    for name, claim in api.objects("persistentvolumeclaims").items():
+        spec = {
+            "accessModes": claim["spec"]["accessModes"],
+            "capacity": claim["spec"]["resources"]["requests"],
+            "storageClassName": claim["spec"]["storageClassName"],
+            "claimRef": {"namespace": "shop", "name": name},
+            "csi": {"driver": "none.example.com", "volumeHandle": name},
+        }
+        create({"kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
+    run("kubectl", "-n", "shop", "wait", "--for=jsonpath={.status.phase}=Bound", "pvc", "--all", "--timeout=2m")
+
+
+def back_up(operator: Operator, writer: Writer) -> Path:
+    """Starts a backup to a volume, stops the writer, and waits until the archive has all commands. Returns the archive."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "orders-archive"}, "spec": spec}
-    run("kubectl", "-n", "shop", "create", "-f", "-", stdin=json.dumps(claim))
+    create({"kind": "PersistentVolumeClaim", "metadata": {"name": "orders-archive"}, "spec": spec})
     operator.follow("Back up")
     wait_until("the backup copies the log", lambda: any(Path("volumes").glob("*/archive/*/log/*")))
     writer.stop()
+    archive = operator.host.claims["orders-archive"] / "archive"
 
     def is_in_archive() -> bool:
-        archive = str(host.claims["orders-archive"] / "archive")
-        return '"value"' in cli("backup", "history", "values", f"k{writer.acknowledged - 1}", "--from", archive).stdout
+        return '"value"' in cli("backup", "history", "values", f"k{writer.acknowledged - 1}", "--from", str(archive)).stdout
 
     wait_until("the archive has the last command", is_in_archive)
+    return archive
 
-    # Both kinds of repair bring back every acknowledged command.
-    operator.follow("Repair")
-    for title in ("Most volumes are lost", "Restore a backup"):
-        operator.follow(title)
-        operator.follow("Open the other seats")
-        wait_for_members(host, 3)
+
+def lose_most_volumes(pods: int) -> None:
+    """Deletes the claims of the smallest majority. Of five, seat 2 keeps its data, like seat 1."""
+    lost = [f"orders-{seat}" for seat in range(pods // 2 + 1, pods + 1)]
+    run("kubectl", "-n", "shop", "delete", "pvc", *(f"data-{pod}" for pod in lost))
+    run("kubectl", "-n", "shop", "delete", "pod", *lost)
+
+
+def repairs(host: Host, pods: int) -> None:
+    """Follows the sections of the manual for `quorate repair`. Each brings back every acknowledged command."""
+    operator = install(host, pods)
+    writer = Writer(host)
+    back_up(operator, writer)
+
+    def start_repaired_node() -> None:
+        operator.follow("Start the repaired node")
+        wait_for_members(host, pods)
         writer.check()
 
+    lose_most_volumes(pods)
+    operator.follow("Most volumes are lost")
+    start_repaired_node()
 
-SCENARIOS: dict[str, Callable[[Host], None]] = {"heals": heals, "changes": changes, "recovers": recovers}
+    # If the last step is repeated, it deletes nothing.
+    claims = dict(host.claims)
+    operator.type(procedures()["Start the repaired node"][-1][1], fails=True)
+    assert host.claims == claims
+
+    host.zones = {"orders-archive": "north"} | {f"data-orders-{seat}": "south" for seat in seats(pods)}
+    operator.follow("Repair")
+    wait_for_members(host, pods)
+    lose_most_volumes(pods)
+    operator.follow("Volumes in several zones")
+    start_repaired_node()
+
+
+def digests(volumes: list[Path]) -> dict[Path, str]:
+    """Returns the hash of each file in these volumes."""
+    found = {}
+    for path in (path for volume in volumes for path in volume.rglob("*") if path.is_file()):
+        with path.open("rb") as file:
+            found[path] = hashlib.file_digest(file, "sha256").hexdigest()
+    return found
+
+
+def metric(host: Host, name: str) -> float | None:
+    """Returns a metric of the first node, if that has it."""
+    pod = host.pod("orders-1")
+    assert pod
+    with urllib.request.urlopen(f"http://{pod.address}:{METRICS_PORT}/metrics", timeout=10) as response:
+        found = re.search(rf"^{name} (\S+)$", response.read().decode(), re.MULTILINE)
+    return float(found[1]) if found else None
+
+
+def restores(host: Host, pods: int) -> None:
+    """Verifies and restores an archive, first while it is damaged. The old volumes stay until the last step."""
+    operator = install(host, pods)
+    writer = Writer(host)
+    archive = back_up(operator, writer)
+    old_volumes = [host.claims[f"data-orders-{seat}"] for seat in seats(pods)]
+    operator.follow("Verify the backup")
+    wait_until("the nodes know that it has passed", lambda: metric(host, "quorate_backup_verified") == 1)
+
+    # Each snapshot has the module, and is larger than this.
+    sound = {path: path.read_bytes() for path in archive.rglob("*") if path.is_file() and path.stat().st_size > 20_000}
+    assert sound
+    for path, content in sound.items():
+        path.write_bytes(content[:300] + b"XXXX" + content[304:])
+    operator.follow("Verify the backup", fails=True)
+    wait_until("the nodes know that it has failed", lambda: metric(host, "quorate_backup_problem") == 1)
+
+    # The restore fails. Nothing deletes or changes the old volumes, and their cluster starts again.
+    operator.type("stop")
+    before = digests(old_volumes)
+    assert before
+    operator.follow("Restore a backup", fails=True)
+    operator.follow("Delete the old claims", fails=True)
+    assert digests(old_volumes) == before
+    operator.type("apply")
+    wait_for_members(host, seats(pods))
+    operator.follow("Delete the old claims", fails=True)
+    writer.check()
+
+    # With a sound archive, the same steps lead to a new cluster.
+    operator.type("stop")
+    before = digests(old_volumes)
+    for path, content in sound.items():
+        if path.exists():
+            path.write_bytes(content)
+    operator.follow("Restore a backup")
+    operator.follow("Switch to the new claims")
+    wait_for_members(host, pods)
+    writer.check()
+    assert digests(old_volumes) == before
+
+    # The way back is open until the old claims are deleted.
+    operator.edit("storage: {generation: 1}")
+    operator.follow("Switch to the new claims", edits=False)
+    wait_for_members(host, seats(pods))
+    writer.check()
+    operator.follow("Switch to the new claims")
+    wait_for_members(host, pods)
+    operator.follow("Delete the old claims")
+    left = host.api.objects("persistentvolumeclaims").keys()
+    assert left == {"orders-archive"} | {f"data-2-orders-{seat}" for seat in seats(pods)}, left
+    writer.check()
+
+
+def upgrades(host: Host, pods: int) -> None:
+    """Upgrades a release that has the chart of 0.1.3. Both charts run the same image."""
+    commit = (SOURCES / "tests/releases/0.1.3/commit").read_text().strip()
+    Path("old").mkdir()
+    run("git", "-C", SOURCES, "archive", "--output", Path("old.tar").absolute(), commit, "packaging")
+    run("tar", "-xf", "old.tar", "-C", "old")
+    packaging = Path("packaging")
+    packaging.unlink()
+    packaging.symlink_to("old/packaging")
+    version = run("quorate", "--version").split()[1]
+    operator = install(host, pods, values=f"image: {{tag: '{version}'}}")
+    writer = Writer(host)
+    claims = dict(host.claims)
+    packaging.unlink()
+    packaging.symlink_to(SOURCES / "packaging")
+
+    # With --reuse-values, the chart gets none of its new defaults. The old pods keep their configuration.
+    addresses = set(host.services["orders"])
+    operator.edit("config: log.format = 'json'")
+    operator.type("apply --reuse-values && kubectl -n shop rollout status statefulset/orders")
+    wait_for_members(host, seats(pods))
+    assert addresses.isdisjoint(host.services["orders"])
+    assert host.api.objects("configmaps")["orders-config"]["data"] == {"quorate.toml": ""}
+
+    operator.type("kubectl -n shop delete configmap orders-config")
+    operator.follow("Upgrade")
+    assert "orders-config" not in host.api.objects("configmaps")
+    assert host.claims == claims and not host.restarts, host.restarts
+    writer.stop()
+
+    # This release lacks `seatsOnly`.
+    lose_most_volumes(pods)
+    operator.follow("Most volumes are lost")
+    operator.follow("Start the repaired node")
+    operator.follow("Open the other seats")
+    wait_for_members(host, pods)
+    writer.check()
+
+
+SCENARIOS: dict[str, Callable[[Host, int], None]] = {
+    scenario.__name__: scenario for scenario in (heals, changes, survives, repairs, restores, upgrades)
+}
 
 
 def run_inside(arguments: argparse.Namespace) -> None:
@@ -407,7 +746,7 @@ def run_inside(arguments: argparse.Namespace) -> None:
         return accepts(api)
     host = Host(api, arguments.image, logs, arguments.cgroup)
     try:
-        SCENARIOS[arguments.scenario](host)
+        SCENARIOS[arguments.scenario](host, arguments.pods)
     except BaseException:
         for log in sorted(logs.glob("orders-*")):
             print(f"\n{log.name}:", *log.read_text().splitlines()[-15:], sep="\n")
@@ -429,6 +768,7 @@ def run_outside(arguments: argparse.Namespace, directory: Path) -> int:
     cgroup = f"quorate-test-{os.getpid()}"
     unshare = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     script = [sys.executable, "-B", __file__, arguments.scenario, arguments.quorate, f"--image={image}", f"--cgroup=/{cgroup}"]
+    script.append(f"--pods={arguments.pods}")
     # No proxy, identity or Kubernetes cluster of the user may reach the test.
     environment = {"PATH": f"{directory}/bin:{os.environ['PATH']}", "HOME": str(directory), "TMPDIR": str(directory)}
     try:
@@ -448,6 +788,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("scenario", choices=["accepts", *SCENARIOS])
     parser.add_argument("quorate", type=path)
+    parser.add_argument("--pods", type=int, choices=[3, 5], default=3, help="the number of nodes at the start")
     parser.add_argument("--image", type=path, help="from packaging/image/build; by default it is built from QUORATE")
     parser.add_argument("--directory", type=path, help="keep the files and logs in this new directory")
     parser.add_argument("--cgroup", help=argparse.SUPPRESS)
