@@ -68,6 +68,7 @@ fn help_teaches_no_older_way() {
         "identity remove",
         "access import",
         "--no-auto-form",
+        "snapshot restore",
     ] {
         assert!(!page.contains(older), "{older}");
     }

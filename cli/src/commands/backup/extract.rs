@@ -23,8 +23,8 @@ Replays the log from the last snapshot before the entry, and compares the hash o
 cluster's. Without an option, extracts the newest entry. Needs up to three times the size of the
 data in TMPDIR.
 
-`quorate data list --snapshot` shows the file, and `quorate snapshot restore` starts a cluster with
-it.
+`quorate data list --snapshot` shows the file. To start a cluster with this state, run
+`quorate backup restore` with the same options.
 
 Examples:
   quorate backup extract --from s3://backups/orders newest.snapshot

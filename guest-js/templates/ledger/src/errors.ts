@@ -2,7 +2,7 @@
 
 import { defineError, t } from "quorate";
 
-/** The only client that may do payouts. `quorate identity client` generates its identity. */
+/** The only client that may do payouts. `quorate access add` generates its identity. */
 export const PAYOUT_CLIENT = "payouts";
 export const NAME_BYTES_MAX = 64;
 // Users are not trusted. Their transfers still add entries without end, as fast as the nodes allow.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_guest::prelude::*;
 use quorate_guest::{Sender, User};
 
-/// The only client that may do payouts. `quorate identity client` generates its identity.
+/// The only client that may do payouts. `quorate access add` generates its identity.
 pub const PAYOUT_CLIENT: &str = "payouts";
 /// A gift for the first account of each user, so that the page has money to send. Remove it before the money is real.
 pub const WELCOME_CENTS: u64 = 10_000;
