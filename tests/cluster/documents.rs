@@ -1,5 +1,6 @@
 //! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -97,6 +98,48 @@ fn named_source_files_exist() {
             assert!(!is_ours || root().join(path).exists(), "{} names {path}", document.display());
         }
     }
+}
+
+#[test]
+fn only_one_page_teaches_the_older_ways() {
+    let older_ways = [
+        "cluster token",
+        "--join",
+        "--no-auto-form",
+        "--node 10.",
+        "--node 1=",
+        "identity client",
+        "identity operator",
+        "identity remove",
+        "access import",
+        "snapshot restore",
+    ];
+    // The others describe earlier releases, or list every configuration key.
+    let exempt = ["older-clusters.md", "CHANGELOG.md", "programs-of-0.1.0.md", "configuration.md"];
+    for (document, text) in manual() {
+        if exempt.iter().any(|name| document.ends_with(name)) {
+            continue;
+        }
+        let text = text.replace('\n', " ");
+        let found = older_ways.iter().find(|words| text.contains(**words));
+        assert_eq!(found, None, "{}", document.display());
+    }
+}
+
+/// Besides these three, systemd runs `serve`, `backup run` and `backup verify`.
+#[test]
+fn three_typed_commands_lead_to_a_verified_backup() {
+    let page = fs::read_to_string(root().join("docs/run/production.md")).unwrap();
+    let (steps, _) = page.split_once("systemctl start quorate-backup-verify").unwrap();
+    let words: Vec<&str> = steps.split([' ', '\n', '`']).collect();
+    assert!(!words.contains(&"sed"));
+
+    let typed: BTreeSet<String> = steps
+        .lines()
+        .filter_map(|line| line.trim().trim_start_matches("until ").strip_prefix("quorate "))
+        .map(|arguments| arguments.split(' ').take(2).collect::<Vec<_>>().join(" "))
+        .collect();
+    assert_eq!(Vec::from_iter(typed), ["access add", "cluster form", "identity new"]);
 }
 
 /// This also covers the CLI's help, from which the page of commands is generated.

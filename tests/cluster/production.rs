@@ -7,6 +7,7 @@
 
 mod backup;
 mod kubernetes;
+mod older_clusters;
 mod packages;
 mod seats;
 
@@ -45,6 +46,16 @@ quorate() {
         sleep 1
     done
     exit 1
+}
+"#;
+
+/// A shell function that ends the script if its loops have waited for ten minutes in all.
+const LIMIT_SLEEP: &str = r#"
+slept=0
+sleep() {
+    slept=$((slept + $1))
+    [ $slept -lt 600 ] || exit 1
+    command sleep "$1"
 }
 "#;
 
@@ -104,11 +115,18 @@ impl Site {
 
     /// Runs a script on the machine of the operator.
     fn operate(&self, script: &str) {
-        let mut command = self.servers.bash_outside(&format!("{REPEAT_STATUS}{script}"));
+        let mut command =
+            self.servers.bash_outside(&format!("{REPEAT_STATUS}{LIMIT_SLEEP}{script}"));
         let programs = self.folder.path().join("bin");
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
         command.current_dir(&self.folder).env("PATH", path);
         self.run(command);
+    }
+
+    /// Starts the cluster of production.md, and waits until it is healthy. See [`commands`] for `exports`.
+    fn start_cluster(&self, exports: &mut String) {
+        let start = commands("run/production.md", "Start the cluster", exports);
+        self.operate(&format!("{start}\nquorate cluster status"));
     }
 
     /// Runs a command. If it fails, panics with the logs of all servers.
@@ -171,8 +189,8 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
 fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let Some(site) = Site::create(4) else { return };
     let mut exports = format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
+    site.start_cluster(&mut exports);
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
-    run_section("run/production.md", "Start the cluster");
 
     // A client writes during all other sections. None of its commands may fail.
     thread::scope(|scope| {
@@ -185,25 +203,20 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         run_section("run/backup.md", "Save a single snapshot");
         run_section("run/upgrade.md", "Upgrade the nodes");
 
-        // Cut off server 3, and replace its node.
+        // Cut off server 3, and move its seat to server 4. The renewal then meets a node whose id is not its seat.
         site.run(site.servers.bash(3, "ip link set eth0 down"));
-        run_section("run/nodes.md", "Replace a node");
-        // The CLI refuses a join token for the address of a running node.
-        site.operate(
-            "(quorate cluster token --ca prod --address 10.0.0.1 --identity prod/admin \
-             --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
-        );
+        run_section("run/nodes.md", "Replace a host");
 
         for title in [
             "Add a client",
             "Add an operator",
             "Rotate keys",
             "Revoke access",
-            "The file of clients",
             "Renew certificates",
         ] {
             run_section("run/security.md", title);
         }
+        site.operate("ssh root@10.0.0.4 cat /etc/quorate/tls.crt | cmp - prod/seat-3/tls.crt");
         // This stops the client.
         drop(running);
         writer.join().unwrap();

@@ -50,7 +50,7 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
 enum End {
     Stopped,
     /// The cluster has given the node an id, and the node must start again to use it. This happens if the configuration
-    /// names a *seat*, a numbered position in the cluster, instead of an id (docs/run/seats.md).
+    /// names a *seat*, a numbered position in the cluster, instead of an id (docs/run/nodes.md).
     Admitted,
 }
 

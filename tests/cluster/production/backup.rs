@@ -33,11 +33,6 @@ timeout 90 bash -c 'until : > /dev/tcp/10.0.0.5/8333; do sleep 0.2; done' 2> /de
 echo 's3.bucket.create -name backups' | timeout 90 ./weed shell -master=10.0.0.5:9333
 "#;
 
-const WAIT_FOR_SNAPSHOT: &str = "
-set -a; . /etc/quorate-backup/backup.env
-timeout 90 bash -c 'until quorate backup list -o json | grep last-index; do sleep 1; done'
-";
-
 /// Kills the leader, writes through its successor, and starts the node again.
 const KILL_LEADER: &str = r#"
 leader=$(quorate cluster status -o json | jq -r .leader)
@@ -51,6 +46,17 @@ const KILL_NODES: &str = r#"
 for n in 1 2 3; do ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid)'; done
 "#;
 
+/// Checks that the script in place of `STEPS` fails, and leaves the data directories alone.
+const STOPS_EARLY: &str = "
+set +e
+(set -e
+STEPS
+)
+[ $? != 0 ] || exit 1
+set -e
+for n in 1 2 3; do ssh root@10.0.0.$n test -e /var/lib/quorate/state.redb; done
+";
+
 /// Checks that the restored cluster has the deleted key and takes commands. Exports its data.
 const USE_RESTORED: &str = "
 quorate query get key=contract --timeout 90s | grep signed
@@ -58,13 +64,12 @@ quorate call set key=restored value=yes --timeout 90s
 quorate data export values > restored.jsonl
 ";
 
-/// Runs the command of the nightly verification.
-const VERIFY: &str = r#"
-unit=/usr/lib/systemd/system/quorate-backup-verify.service
-eval "$(sed -n 's/^Environment="\(.*\)=\(.*\)"$/\1="\2"/p' $unit)"
-set -a; . /etc/quorate-backup/backup.env
-eval "runuser -u quorate-backup -- $(sed -n 's/^ExecStart=//p' $unit)" | grep 'can be restored'
-"#;
+/// Runs the nightly verification.
+const VERIFY: &str = "
+rm /var/log/quorate-backup-verify.log
+systemctl start quorate-backup-verify
+grep 'can be restored' /var/log/quorate-backup-verify.log
+";
 
 /// Finds `weed` on the `PATH`, or installs it from conda-forge in the user's cache directory.
 fn seaweedfs() -> Result<PathBuf> {
@@ -126,13 +131,13 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     site.operate(&format!("scp '{}' root@10.0.0.{BACKUP_SERVER}:", weed.display()));
     site.run(site.servers.bash(BACKUP_SERVER, START_S3));
 
-    // Start the cluster and its backup as the manual says.
+    // Start the cluster and its backup as the manual says. This ends with a verification.
     let mut exports = String::new();
     for title in ["Start the cluster", "Back up"] {
         site.operate(&commands("run/production.md", title, &mut exports));
     }
     let operate = |script: &str| site.operate(&format!("{exports}{script}"));
-    site.run(site.servers.bash(BACKUP_SERVER, WAIT_FOR_SNAPSHOT));
+    operate("quorate cluster status");
 
     // The load sets `key-1`, `key-2` and so on, one after the other.
     let acknowledged = AtomicU64::new(0);
@@ -179,6 +184,8 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     backup(&site, "verify");
     let entry = index(&mistake["index"]);
     let restore = commands("recovery.md", "Restore a backup", &mut String::new());
+    // The dry run fails for an entry that the archive lacks, and no file has been moved by then.
+    operate(&format!("POINT='--entry {}'\n{STOPS_EARLY}", u32::MAX).replace("STEPS", &restore));
     operate(&format!("POINT='--before {entry}'\n{restore}\n{USE_RESTORED}"));
 
     // The backup has kept its keys and its configuration.

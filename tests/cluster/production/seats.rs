@@ -1,4 +1,4 @@
-//! Runs the commands of docs/run/seats.md on three simulated servers, and lets nodes lose their disks in between.
+//! Runs the manual's commands for seats on simulated servers, and lets nodes lose their disks in between.
 //!
 //! A node in a *seat* that starts with an empty disk gets a new id, and replaces its predecessor without an
 //! operator. The ids of seat 2 are 2, 1002, 2002 and so on. `seats.sh` has the shell functions that cause the
@@ -11,11 +11,9 @@ use std::thread;
 use super::super::network::{connect, write_until};
 use super::{Site, commands};
 
-const PAGE: &str = "run/seats.md";
-
 /// Returns the definitions with which each script begins. [`commands`] returns the script of a section of a page, and
 /// appends the section's variables and functions to these definitions, for the later scripts.
-fn initial_exports() -> String {
+pub(super) fn initial_exports() -> String {
     include_str!("seats.sh").to_owned()
 }
 
@@ -24,7 +22,7 @@ fn initial_exports() -> String {
 fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
     let Some(site) = Site::create(3) else { return };
     let mut exports = initial_exports();
-    site.operate(&commands(PAGE, "Start a cluster with seats", &mut exports));
+    site.start_cluster(&mut exports);
     let run = |script: &str| site.operate(&format!("{exports}{script}"));
     run("check_repeated_form; quorate call set key=a value=before");
 
@@ -45,25 +43,24 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
 
     // Two lost disks leave no majority. The nodes wait until the operator repairs the cluster.
     run("lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair");
-    site.operate(&commands(PAGE, "After most disks are lost", &mut exports.clone()));
-    // Node 3 has kept its disk, and the other two seats have new nodes.
+    site.operate(&commands("recovery.md", "Most nodes are lost", &mut exports.clone()));
+    // Node 3 has kept its disk, and the other two seats have opened by themselves.
     run("check_voters 3 2001 2002; quorate query get key=a | grep before");
 }
 
 #[test]
 #[ignore = "soak"]
-fn cluster_moves_to_seats_whose_names_change_their_addresses() {
-    let Some(site) = Site::create(3) else { return };
+fn fourth_seat_joins_and_stays_out_after_its_removal() {
+    let Some(site) = Site::create(4) else { return };
     let mut exports = initial_exports();
-    site.operate(&commands("run/production.md", "Start the cluster", &mut exports));
-    site.operate(&commands(PAGE, "Move a cluster to seats", &mut exports));
-
-    // With host names instead of addresses, a seat can come back at another address.
+    site.start_cluster(&mut exports);
+    site.operate(&commands("run/nodes.md", "Add a node", &mut exports));
     site.operate(&format!(
         "{exports}check_voters 1 2 3
-        quorate call set key=a value=before
-        use_names
-        move_name 3 10.0.0.13; lose_disk 3; check_replacement 3 1003
-        quorate cluster lead 1003; quorate query get key=a | grep before"
+        status_says 10.0.0.4:7401
+        quorate cluster remove 4 --yes
+        lose_disk 4
+        wait_until on 4 \"grep -F 'the seat is not open' /var/log/quorate.log\"
+        check_voters 1 2 3"
     ));
 }

@@ -1,0 +1,119 @@
+//! Runs the commands of docs/run/older-clusters.md, on clusters that were set up as earlier manuals said.
+
+use super::seats::initial_exports;
+use super::{Site, commands};
+
+const PAGE: &str = "run/older-clusters.md";
+
+/// Stops all nodes, and empties their data directories.
+const LOSE_ALL_DATA: &str = r#"
+for n in 1 2 3; do on $n "systemctl stop quorate && find /var/lib/quorate -mindepth 1 -delete"; done
+"#;
+
+/// Starts node 1 after a restore, and adds the other hosts with tokens.
+const JOIN_RESTORED_NODE: &str = r#"
+on 1 systemctl restart quorate
+quorate cluster status
+mv prod/node-2 prod/node-3 .
+for n in 2 3; do
+    node=$(quorate cluster token --ca prod --address 10.0.0.$n -o json | jq -r .folder)
+    scp "$node"/* root@10.0.0.$n:/etc/quorate/
+    on $n "chown -R quorate: /etc/quorate && systemctl restart quorate"
+done
+quorate cluster status
+quorate cluster status -o json | jq -e '[.members[] | select(.voter)] | length == 3'
+"#;
+
+/// Admits the client `shop` and the operator `ops` through the file `clients`, and removes the client `gone` again.
+const CHANGE_THE_FILE: &str = r#"
+quorate identity client prod shop
+quorate identity operator prod ops
+quorate identity client prod gone
+quorate identity remove prod gone
+for n in 1 2 4; do scp prod/clients root@10.0.0.$n:/etc/quorate/; done
+sleep 11
+quorate cluster status
+quorate call set key=a value=shop --identity prod/shop
+quorate limits show --identity prod/ops
+"#;
+
+/// Starts three nodes with `identity new --node` and further `flags`, and returns the definitions for later scripts.
+/// The files of the first node are in `prod/{kind}-1`.
+fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
+    let mut exports = initial_exports();
+    let start = commands("run/production.md", "Start the cluster", &mut exports)
+        .replace("identity new prod", &format!("identity new prod {flags}"))
+        .replace("--host", "--node")
+        .replace("prod/seat-", &format!("prod/{kind}-"));
+    site.operate(&format!("{start}\nquorate cluster status\nquorate call set key=a value=before"));
+    exports
+}
+
+#[test]
+#[ignore = "soak"]
+fn node_joins_with_a_token_and_the_file_admits_clients() {
+    let Some(site) = Site::create(4) else { return };
+    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+
+    site.run(site.servers.bash(3, "ip link set eth0 down"));
+    site.operate(&commands(PAGE, "Join with a token", &mut exports));
+    let replace_host = commands("run/nodes.md", "Replace a host", &mut exports);
+    let install = &replace_host[replace_host.find("scp quorate_").unwrap()..];
+    site.operate(&format!("{exports}{}", install.replace("seat-3", "node-4")));
+    // The CLI refuses a token for the address of a running node.
+    site.operate(&format!(
+        "{exports}check_voters 1 2 4
+        (quorate cluster token --ca prod --address 10.0.0.1 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'"
+    ));
+
+    site.operate(&format!("{exports}{CHANGE_THE_FILE}"));
+    site.operate(&commands(PAGE, "Clients in the file", &mut exports));
+    site.operate(&format!(
+        "{exports}quorate access list > list
+        grep 'shop.*cluster' list
+        if grep gone list; then exit 1; fi"
+    ));
+}
+
+#[test]
+#[ignore = "soak"]
+fn snapshot_starts_a_cluster_that_the_others_join_with_tokens() {
+    let Some(site) = Site::create(3) else { return };
+    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+
+    site.operate(&commands("run/backup.md", "Save a single snapshot", &mut exports));
+    site.operate(&format!("{exports}{LOSE_ALL_DATA}"));
+    site.operate(&commands(PAGE, "Restore a snapshot", &mut exports));
+    site.operate(&format!("{exports}{JOIN_RESTORED_NODE}quorate query get key=a | grep before"));
+}
+
+#[test]
+#[ignore = "soak"]
+fn operator_opens_the_seats_after_a_repair() {
+    let Some(site) = Site::create(3) else { return };
+    let mut exports = start_cluster(&site, "--seats 3", "seat");
+
+    site.operate(&format!("{exports}lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair"));
+    site.operate(&commands("recovery.md", "Most nodes are lost", &mut exports));
+    site.operate(&commands(PAGE, "Open the seats", &mut exports));
+    site.operate(&format!(
+        "{exports}check_voters 3 1001 1002; quorate query get key=a | grep before"
+    ));
+}
+
+#[test]
+#[ignore = "soak"]
+fn cluster_moves_to_seats_whose_names_change_their_addresses() {
+    let Some(site) = Site::create(3) else { return };
+    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+    site.operate(&commands(PAGE, "Move to seats", &mut exports));
+
+    // With host names instead of addresses, a seat can come back at another address.
+    site.operate(&format!(
+        "{exports}check_voters 1 2 3
+        (quorate cluster token || true) 2>&1 | grep seats-only
+        use_names
+        move_name 3 10.0.0.13; lose_disk 3; check_replacement 3 1003
+        quorate cluster lead 1003; quorate query get key=a | grep before"
+    ));
+}
