@@ -20,7 +20,9 @@ use crate::tip::Tip;
 pub(crate) const RECORD: &str = "record";
 /// Path of the object with the losses that an operator has accepted. Copiers never write it.
 pub(crate) const ACCEPTED: &str = "accepted";
-const HEADER: &str = "quorate archive 2\n";
+const HEADER: &str = "quorate archive 3\n";
+/// Format 2 lacks the fields of [`Promise`] that have a default.
+const FORMAT_2_HEADER: &str = "quorate archive 2\n";
 /// 64 hexadecimal digits and a newline.
 const CHECKSUM_LINE_BYTES: usize = 65;
 
@@ -52,7 +54,7 @@ pub(crate) struct Promise {
     /// The period in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
-    /// Release 0.1.3 ignores this field and the following ones, and drops them when it writes the record.
+    /// The cluster that may continue and restore this timeline. `None` in a record of format 2.
     #[serde(default)]
     pub(crate) owner: Option<Owner>,
     /// The recipients that can read a snapshot and all entries after it, and so can restore the newest state.
@@ -134,7 +136,8 @@ pub(crate) async fn load<T: DeserializeOwned>(store: &dyn Store, path: &str) -> 
         Some((body, last_line)) if checksum_line(body).as_bytes() == last_line => body,
         _ => return Err(Error::damaged(path, "its checksum is wrong")),
     };
-    let Some(json) = body.strip_prefix(HEADER.as_bytes()) else {
+    let without_header = |header: &str| body.strip_prefix(header.as_bytes());
+    let Some(json) = without_header(HEADER).or_else(|| without_header(FORMAT_2_HEADER)) else {
         return Err(Error::Incomplete(format!("{path} of the archive needs a newer release")));
     };
     serde_json::from_slice(json).map_err(|error| Error::damaged(path, error))
