@@ -5,6 +5,7 @@
 //! [`missing`] compares the answers.
 
 mod comparison;
+mod corrections;
 mod replay;
 
 use std::fs;

@@ -51,6 +51,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::comparison::{WITHOUT_SUBJECT, families, has_values_of, missing};
+use super::corrections::correct;
 use super::unpack;
 use crate::http::AdminClient;
 use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
@@ -154,7 +155,7 @@ impl Replay {
     /// # Panics
     /// Panics if the answer lacks a part of the recorded one.
     pub async fn check(&mut self, line: &str, recording: &Path) -> Option<Value> {
-        let mut line = line.to_owned();
+        let mut line = correct(line);
         for (name, value) in &self.saved {
             line = line.replace(&format!("${name}"), value);
         }

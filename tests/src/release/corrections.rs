@@ -1,0 +1,32 @@
+//! Recorded answers that were wrong. The frozen files never change, so a replay corrects them when it reads them.
+
+/// A wrong part of a recorded answer.
+struct Correction {
+    /// A part of the command or request that identifies its step.
+    step: &'static str,
+    wrong: &'static str,
+    right: &'static str,
+}
+
+/// The recording of 0.1.3 revokes alice after the entry that it restores. That release admitted her again.
+const RESTORE_OF_SEATS: &str = "backup restore --from archive --key archive.key --entry $LAST";
+
+const CORRECTIONS: [Correction; 2] = [
+    Correction {
+        step: RESTORE_OF_SEATS,
+        wrong: r#"{"added-by":"admin","from":"cluster","name":"alice","public-key":"","rights":"viewer"},"#,
+        right: "",
+    },
+    Correction {
+        step: RESTORE_OF_SEATS,
+        wrong: r#""revoked":["gone","#,
+        right: r#""revoked":["alice","gone","#,
+    },
+];
+
+/// Returns a line of a recording, with the answer that is right.
+pub(super) fn correct(line: &str) -> String {
+    let corrections = CORRECTIONS.iter().filter(|correction| line.contains(correction.step));
+    corrections
+        .fold(line.to_owned(), |line, correction| line.replace(correction.wrong, correction.right))
+}
