@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::names::TimelineId;
 use crate::record::{self, ACCEPTED};
 use crate::store::Store;
-use crate::time::Moment;
+use crate::time::{Moment, show};
 
 /// A state to restore.
 #[derive(Debug, Clone)]
@@ -168,11 +168,44 @@ impl<'a> Reader<'a> {
             }
         }
         if let Some((archive, located)) = oldest {
-            return Ok((archive, located?.index));
+            let entry = located?;
+            self.check_not_superseded(archive.timeline, entry.time_us, *moment.start())?;
+            return Ok((archive, entry.index));
         }
         // No timeline contains the time. The error of the current timeline says which times it has.
         let index = current.entry_at(moment).await?;
         Ok((current, index))
+    }
+
+    /// Fails if the entry of `entry_us` in `timeline` is not the state that the cluster had at `asked_us`.
+    ///
+    /// A restored timeline begins with the time of the restored state, so it seems to cover the time before the
+    /// restore. But the cluster was in an earlier timeline then, which can have later entries.
+    fn check_not_superseded(
+        &self,
+        timeline: TimelineId,
+        entry_us: u64,
+        asked_us: u64,
+    ) -> Result<()> {
+        if asked_us >= self.contents.period(timeline).since_us {
+            return Ok(());
+        }
+        let mut timelines = self.timelines();
+        let earlier_count = timelines.iter().take_while(|other| **other != timeline).count();
+        timelines.truncate(earlier_count);
+        for earlier in timelines.into_iter().rev() {
+            let archive = self.archive(earlier);
+            let Some(span) = archive.catalog.newest_span() else { continue };
+            if entry_us < span.to_us && span.to_us < asked_us {
+                return Err(Error::Incomplete(format!(
+                    "the archive lacks the state at {}: timeline {earlier} ends at {}, and {timeline} \
+                     went back to an older state. Choose one with --cluster",
+                    show(asked_us),
+                    show(archive.complete_until(&span))
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the losses of the selected timelines, accepted or not.

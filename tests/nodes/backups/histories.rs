@@ -229,6 +229,32 @@ struct World {
 }
 
 impl World {
+    /// Every second seed has an encrypted archive, and every third one a short log.
+    fn new(seed: u64) -> Self {
+        // The clock starts in the year 2024.
+        let mut backup = Backup::at(480_000 * HOUR_US);
+        backup.policy.keep = Some(KEEP);
+        backup.store.latency.set(Duration::from_millis(20));
+        if seed % 2 == 1 {
+            let (recipient, keys) = key_pair();
+            backup.policy.recipients = vec![recipient];
+            backup.keys = keys;
+        }
+        Self {
+            random: ChaCha8Rng::seed_from_u64(seed),
+            backup: Rc::new(backup),
+            address: Rc::default(),
+            processes: Rc::default(),
+            has_short_log: seed % 3 == 2,
+            disk_copy: None,
+            promised: Vec::new(),
+            pending: None,
+            recent_hashes: Vec::new(),
+            red_is_justified: false,
+            operator_was_warned: false,
+        }
+    }
+
     /// Draws a number below `limit`.
     fn below(&mut self, limit: u64) -> u64 {
         self.random.next_u64() % limit
@@ -614,32 +640,9 @@ impl World {
     }
 }
 
-/// Runs one history. Every second seed has an encrypted archive, and every third one a short log.
 async fn run_history(seed: u64, steps: usize) {
     println!("QUORATE_SEED={seed}");
-    // The clock starts in the year 2024.
-    let mut backup = Backup::at(480_000 * HOUR_US);
-    backup.policy.keep = Some(KEEP);
-    backup.store.latency.set(Duration::from_millis(20));
-    if seed % 2 == 1 {
-        let (recipient, keys) = key_pair();
-        backup.policy.recipients = vec![recipient];
-        backup.keys = keys;
-    }
-    let world = World {
-        random: ChaCha8Rng::seed_from_u64(seed),
-        backup: Rc::new(backup),
-        address: Rc::default(),
-        processes: Rc::default(),
-        has_short_log: seed % 3 == 2,
-        disk_copy: None,
-        promised: Vec::new(),
-        pending: None,
-        recent_hashes: Vec::new(),
-        red_is_justified: false,
-        operator_was_warned: false,
-    };
-
+    let world = World::new(seed);
     let processes = Rc::clone(&world.processes);
     let mut history = Box::pin(world.run(steps));
     // The copiers are not `Send`, so they are polled here instead of being spawned. They run whenever the history waits.
@@ -671,4 +674,32 @@ async fn green_signals_mean_that_all_promised_states_restore() {
 #[ignore = "soak"]
 async fn green_signals_mean_that_all_promised_states_restore_in_many_histories() {
     run_histories(3, 100).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
+    let mut world = World::new(0);
+    let backup = Rc::clone(&world.backup);
+    let copy_seconds = SETTLE_TIME.as_secs();
+    world.start_node(MemoryDisk::new()).await;
+    world.send_commands(1).await;
+    backup.copy(&*world.address, copy_seconds).await;
+    world.send_commands(1).await;
+    world.promised = vec![world.state()];
+    world.send_commands(2).await;
+    backup.copy(&*world.address, copy_seconds).await;
+
+    // No copier runs until the cluster is restored to the promised state.
+    sleep(Duration::from_secs(60)).await;
+    let missed_us = backup.driver.wall_us();
+    sleep(Duration::from_secs(60)).await;
+    Box::pin(world.take(Step::Restore)).await;
+    backup.copy(&*world.address, copy_seconds).await;
+    assert_eq!(backup.reader().await.timelines().len(), 2);
+    world.send_commands(1).await;
+    backup.copy(&*world.address, copy_seconds).await;
+
+    let found = Box::pin(backup.restore(Point::Time(missed_us..=missed_us))).await;
+    assert!(matches!(found, Err(Error::Incomplete(_))), "{found:?}");
+    world.kill_node().await;
 }
