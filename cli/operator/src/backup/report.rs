@@ -84,7 +84,7 @@ impl Cluster {
             archive: archive.to_owned(),
             cluster_id: cluster_id.unwrap_or_default(),
             restorable,
-            problem: finding.problem.as_deref().map(collapse_whitespace),
+            problem: finding.problem.as_deref().map(join_lines),
             left_out: finding.left_out,
         };
         self.send_report(survey, &report, |_| true).await;
@@ -144,8 +144,10 @@ fn has_forgotten(node: &Status, verification: &BackupReport) -> bool {
     !has_verification && node.cluster_id.as_ref() == Some(&verification.cluster_id)
 }
 
-fn collapse_whitespace(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+/// Puts an error and its details on one line, as the status shows it.
+fn join_lines(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    lines.join("; ")
 }
 
 impl Nodes {
@@ -241,6 +243,12 @@ mod tests {
             "age-seconds": age_seconds, "problem": problem,
         });
         node("ab", &json!([report]))
+    }
+
+    #[test]
+    fn lines_of_a_problem_stay_apart() {
+        let problem = join_lines("no node answers\n  a: refused\n  b: refused\n");
+        assert_eq!(problem, "no node answers; a: refused; b: refused");
     }
 
     #[test]
