@@ -218,7 +218,9 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let time = json_lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
     assert_eq!(json_lines(&restored)[0]["index"], first_index, "{restored:?}");
-    assert_fails(&output(&["restore", "--key", "key"]), 1, "not empty");
+    let repeated = output(&["restore", "--key", "key"]);
+    assert_fails(&repeated, 1, "not empty");
+    assert_fails(&repeated, 1, "and keep them until");
 }
 
 #[tokio::test]
@@ -321,6 +323,18 @@ fn archive_of_a_release_is_verified_searched_and_restored() {
     let restored =
         restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node")).output().unwrap();
     assert_eq!(json_lines(&restored)[0]["index"], extracted["index"], "{restored:?}");
+}
+
+#[test]
+fn restore_in_the_wrong_seat_names_the_right_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut restore = Command::new(QUORATE);
+    restore.args(["backup", "restore", "--from", RELEASED]);
+    restore.env("QUORATE_NODE__DATA_DIR", folder.path()).env("QUORATE_NODE__SEAT", "2");
+    restore.env("QUORATE_CLUSTER__PEERS__1", "tcp://127.0.0.1:7411");
+    restore.env("QUORATE_CLUSTER__PEERS__2", "tcp://127.0.0.1:7401");
+    assert_fails(&restore.output().unwrap(), 1, "this is not seat 1");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 
 #[test]

@@ -143,8 +143,10 @@ fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     if peers.len() == 1 || own_number == Some(first) {
         return Ok(());
     }
-    let text =
-        format!("cannot restore {source}: this is not node {first}, the first in [cluster.peers]");
+    let kind = if config.node.seat.is_some() { "seat" } else { "node" };
+    let text = format!(
+        "cannot restore {source}: this is not {kind} {first}, the first in [cluster.peers]"
+    );
     let hint = if config.cluster.seats_only {
         format!("restore only in seat {first}. The others then join with empty data directories")
     } else if config.node.seat.is_some() {
@@ -167,8 +169,10 @@ fn refused(source: &str, slug: Slug, error: &dyn Error) -> CliError {
 fn restore_error(source: &str, config: &Config, error: &ForkError) -> CliError {
     let data_dir = config.node.data_dir.display();
     match error {
-        ForkError::NotEmpty => refused(source, Slug::DirectoryNotEmpty, error)
-            .hint(format!("restore it to an empty directory, or empty {data_dir}")),
+        ForkError::NotEmpty => refused(source, Slug::DirectoryNotEmpty, error).hint(format!(
+            "if a restore has just succeeded here, start the node. Otherwise move the files in \
+             {data_dir} away, and keep them until you have checked the restored data"
+        )),
         _ => refused(source, Slug::RecoveryRefused, error),
     }
 }
@@ -223,7 +227,7 @@ impl RestoreOutput {
         let Self { data_dir, ended_sessions, next_steps, .. } = self;
         format!(
             "restored to {data_dir}\n{}\
-             This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
+             This is a new cluster. Sessions of the old one that end here: {ended_sessions}\n\
              {next_steps}",
             self.contents()
         )
