@@ -94,8 +94,8 @@ class ControlPlane:
             return False
 
     def request(self, path: str, patch: Json = None) -> bytes:
-        """Gets a path of the API, or applies a merge patch to it. Returns the body of the response."""
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/merge-patch+json"}
+        """Gets a path of the API, or applies a strategic merge patch to it. Returns the body of the response."""
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/strategic-merge-patch+json"}
         method = "PATCH" if patch else "GET"
         body = json.dumps(patch).encode() if patch else None
         request = urllib.request.Request(SERVER + path, body, headers, method=method)

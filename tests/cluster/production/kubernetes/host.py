@@ -27,6 +27,8 @@ DOMAIN = "shop.svc.cluster.local"
 RESTART_DELAY_SECONDS = 10
 # A number of failed probes that exceeds every `failureThreshold`.
 MANY_FAILURES = 1 << 20
+# Keeps a deleted pod in the API server until its container has ended, as a kubelet does.
+FINALIZER = "example.com/container"
 PODMAN_CONFIG = """
 [engine]
 runtime = "runc"
@@ -200,11 +202,7 @@ class Pod:
             ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
             status = {"phase": phase, "podIP": self.address, "podIPs": [{"ip": self.address}], "conditions": [ready]}
             patch = {"metadata": {"uid": self.metadata["uid"]}, "status": status}
-            try:
-                self.host.api.request(f"/api/v1/namespaces/shop/pods/{self.name}/status", patch)
-            except urllib.error.HTTPError as error:
-                # The pod was deleted a moment ago, and another one may have its name.
-                assert error.code in (404, 409, 422), error
+            if not self.host.patch_pod(f"{self.name}/status", patch):
                 self.status = None
 
     def crash(self) -> None:
@@ -299,6 +297,7 @@ class Host:
                 run("ip", "link", "delete", pod.id)
                 run("ip", "netns", "delete", pod.id)
                 del self.pods[uid]
+                self.patch_pod(pod.name, {"metadata": {"uid": uid, "$deleteFromPrimitiveList/finalizers": [FINALIZER]}})
 
     def sync_volumes(self) -> None:
         """Deletes the data of deleted claims, and creates new volumes. Like real ones, they have `lost+found`."""
@@ -316,9 +315,21 @@ class Host:
             has_its_claims = all(claim in self.claims for claim in claims)
             zones = {self.zones[claim] for claim in claims if claim in self.zones}
             is_new = uid not in self.pods and wanted_pod["status"]["phase"] == "Pending"
-            if is_new and has_its_claims and len(zones) <= 1:
+            if not (is_new and has_its_claims and len(zones) <= 1):
+                continue
+            if self.patch_pod(wanted_pod["metadata"]["name"], {"metadata": {"uid": uid, "finalizers": [FINALIZER]}}):
                 self.last_number += 1
                 self.pods[uid] = Pod(self, wanted_pod, self.last_number)
+
+    def patch_pod(self, path: str, patch: Json) -> bool:
+        """Applies a patch that has the pod's uid. Returns false if that pod was deleted a moment ago."""
+        try:
+            self.api.request(f"/api/v1/namespaces/shop/pods/{path}", patch)
+        except urllib.error.HTTPError as error:
+            # Another pod may have its name by now.
+            assert error.code in (404, 409, 422), error
+            return False
+        return True
 
     def existing(self, kind: str) -> list[Json]:
         """Returns the objects of a kind that are not being deleted."""

@@ -616,6 +616,11 @@ def repairs(host: Host, pods: int) -> None:
     operator.follow("Repair")
     wait_for_members(host, pods)
     lose_most_volumes(pods)
+
+    # The usual Job stays pending. The operator interrupts the wait, and leaves the Job behind.
+    operator.type(f"({procedures()['Most volumes are lost'][0][1]}) &")
+    wait_until("the Job has a pod", lambda: any(name.startswith("orders-repair-") for name in host.api.objects("pods")))
+    operator.type("kill $! && ! wait $!")
     operator.follow("Volumes in several zones")
     start_repaired_node()
 
@@ -660,6 +665,8 @@ def restores(host: Host, pods: int) -> None:
     before = digests(old_volumes)
     assert before
     operator.follow("Restore a backup", fails=True)
+    (log,) = host.logs.glob("orders-repair-*")
+    assert "error[archive-damaged]" in log.read_text()
     operator.follow("Delete the old claims", fails=True)
     assert digests(old_volumes) == before
     operator.type("apply")
