@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorate_core::access::AccessList;
 
 use crate::archive::Archive;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::names::TimelineId;
 use crate::reader::Reader;
 use crate::replay::Replay;
@@ -21,6 +21,8 @@ pub struct LaterAccess {
     pub lists: Vec<AccessList>,
     /// True if the archive was read to its end.
     pub is_complete: bool,
+    /// The reason why an intact part was not read, such as a missing private key. An operator can remove such a cause.
+    pub obstacle: Option<Error>,
 }
 
 impl LaterAccess {
@@ -36,7 +38,7 @@ impl LaterAccess {
         index: u64,
         cluster_keys: &[[u8; 32]],
     ) -> Self {
-        let mut access = Self { lists: Vec::new(), is_complete: true };
+        let mut access = Self { is_complete: true, ..Self::default() };
         for later in reader.timelines_from(timeline) {
             let archive = reader.archive(later);
             if later == timeline && archive.contents.end(later) == Some(index) {
@@ -48,6 +50,9 @@ impl LaterAccess {
                     "the revocations at the end of timeline {later} are unknown, so repeat them: {error}"
                 );
                 access.is_complete = false;
+                if matches!(error, Error::Locked(_) | Error::Store { .. } | Error::Fault(_)) {
+                    access.obstacle = Some(error);
+                }
             }
             let is_own =
                 later.cluster == timeline.cluster || cluster_keys.contains(&list.cluster_key);

@@ -19,7 +19,8 @@ const CONTROL_PLANE: [&str; 8] = [
     "python3",
 ];
 /// Programs that a scenario needs if it runs pods.
-const CONTAINERS: [&str; 7] = ["dnsmasq", "dpkg-query", "git", "jq", "podman", "readelf", "runc"];
+const CONTAINERS: [&str; 8] =
+    ["age-keygen", "dnsmasq", "dpkg-query", "git", "jq", "podman", "readelf", "runc"];
 
 /// Runs a scenario of `soak.py`, which needs `tools` besides the control plane. Skips the test if a program is
 /// missing, or if this process cannot create namespaces.

@@ -120,6 +120,7 @@ async fn older_state_gets_the_newest_list_of_clients() {
     flip_bit(&backup, backup.store.paths("/log/").last().unwrap());
     let later = access_after(&backup, index).await;
     assert!(!later.is_complete);
+    assert!(later.obstacle.is_none());
     assert_eq!(later.newest(&AccessList::default()), expected);
 }
 
@@ -129,6 +130,7 @@ fn revocation_holds_although_a_later_timeline_has_lost_it() {
     let before = AccessList { version: 1, keys, ..AccessList::default() };
     let after =
         AccessList { version: 2, revoked: vec![revoked("leaver", 1)], ..AccessList::default() };
-    let later = LaterAccess { lists: vec![after.clone(), before.clone()], is_complete: true };
+    let later =
+        LaterAccess { lists: vec![after.clone(), before.clone()], ..LaterAccess::default() };
     assert_eq!(later.newest(&before), after);
 }

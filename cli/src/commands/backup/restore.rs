@@ -90,6 +90,7 @@ pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Resul
     } else {
         LaterAccess::default()
     };
+    args.access.check_revocations(&later)?;
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
     let state = Box::pin(extract(&archive, index, &host, &file, &target)).await?;

@@ -16,13 +16,14 @@ use quorate_node::repair::new_cluster::RestoredSnapshot;
 use serde::Serialize;
 
 use crate::commands::access::list::format_keys;
+use crate::error::{CliError, Exit, Result, Slug};
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct RestoredAccessArgs {
     /// Begin without the list of `quorate access`; the default if the node has another identity, or none
     #[arg(long)]
     without_access: bool,
-    /// Keep the list of `quorate access`, even if the node has another identity
+    /// Keep the list of `quorate access`, even if the node has another identity, or the newest list cannot be read
     #[arg(long, conflicts_with = "without_access")]
     with_access: bool,
 }
@@ -31,6 +32,19 @@ impl RestoredAccessArgs {
     /// Returns false if a list of clients means nothing to the node with this configuration.
     pub(crate) fn can_use_list(self, config: &Config) -> bool {
         self.with_access || config.security.identity.is_some()
+    }
+
+    /// Fails if revocations may have been missed for a cause that the operator can remove, unless a flag accepts that.
+    pub(crate) fn check_revocations(self, later: &LaterAccess) -> Result<()> {
+        let Some(obstacle) = &later.obstacle else { return Ok(()) };
+        if self.with_access || self.without_access {
+            return Ok(());
+        }
+        let text = format!("cannot read the newest revocations in the archive: {obstacle}");
+        Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(
+            "put all private keys of the archive into the file of --key, and try again. Otherwise,\n\
+             pass --with-access, and repeat the later revocations yourself",
+        ))
     }
 
     /// Returns the list with which the node begins, or `None` if it leaves `list` out.
