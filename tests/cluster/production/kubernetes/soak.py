@@ -243,11 +243,13 @@ def follows_platform(api: ControlPlane) -> None:
 
 
 class Operator:
-    """Runs the blocks of the manual in one shell, and forwards the admin port of the first pod."""
+    """Runs the blocks of the manual in one shell, and forwards the admin port of one pod."""
 
     def __init__(self, host: Host) -> None:
         self.host = host
         self.values: Json = {}
+        # The seat whose port is forwarded. It also replaces seat 1 in the blocks of the manual.
+        self.seat = 1
         # Like the shell of a person, this one goes on after a command has failed.
         self.shell = subprocess.Popen(["bash", "-u"], stdin=subprocess.PIPE, text=True, bufsize=1)
         threading.Thread(target=self.forward_port, daemon=True).start()
@@ -257,7 +259,7 @@ class Operator:
         print(f"\n## {title}", flush=True)
         for language, text in procedures()[title]:
             if language == "sh":
-                self.type(text, fails)
+                self.type(text.replace("seat=1\n", f"seat={self.seat}\n"), fails)
             elif edits:
                 self.edit(text)
 
@@ -294,9 +296,9 @@ class Operator:
             threading.Thread(target=self.forward, args=[listener.accept()[0]], daemon=True).start()
 
     def forward(self, outer: socket.socket) -> None:
-        """Copies bytes between a connection and the first pod, until either side closes."""
+        """Copies bytes between a connection and the pod, until either side closes."""
         with outer, contextlib.suppress(OSError):
-            if not (pod := self.host.pod("orders-1")):
+            if not (pod := self.host.pod(f"orders-{self.seat}")):
                 return
             with socket.create_connection((pod.address, ADMIN_PORT), timeout=5) as inner:
                 while ready := select.select([outer, inner], [], [], 120)[0]:
@@ -577,17 +579,19 @@ def back_up(operator: Operator, writer: Writer) -> Path:
     wait_until("the backup copies the log", lambda: any(Path("volumes").glob("*/archive/*/log/*")))
     writer.stop()
     archive = operator.host.claims["orders-archive"] / "archive"
-
-    def is_in_archive() -> bool:
-        return '"value"' in cli("backup", "history", "values", f"k{writer.acknowledged - 1}", "--from", str(archive)).stdout
-
-    wait_until("the archive has the last command", is_in_archive)
+    wait_for_archive(archive, f"k{writer.acknowledged - 1}")
     return archive
 
 
-def lose_most_volumes(pods: int) -> None:
-    """Deletes the claims of the smallest majority. Of five, seat 2 keeps its data, like seat 1."""
-    lost = [f"orders-{seat}" for seat in range(pods // 2 + 1, pods + 1)]
+def wait_for_archive(archive: Path, key: str, *options: str) -> None:
+    """Waits until the archive has a value of this key."""
+    history = ("backup", "history", "values", key, "--from", str(archive), *options)
+    wait_until(f"the archive has {key}", lambda: '"value"' in cli(*history).stdout)
+
+
+def lose_most_volumes(pods: int, survivor: int = 1) -> None:
+    """Deletes the claims of the smallest majority. Of five, another seat keeps its data, like `survivor`."""
+    lost = [f"orders-{seat}" for seat in sorted(seats(pods) - {survivor})[-(pods // 2 + 1) :]]
     run("kubectl", "-n", "shop", "delete", "pvc", *(f"data-{pod}" for pod in lost))
     run("kubectl", "-n", "shop", "delete", "pod", *lost)
 
@@ -615,10 +619,14 @@ def repairs(host: Host, pods: int) -> None:
     host.zones = {"orders-archive": "north"} | {f"data-orders-{seat}": "south" for seat in seats(pods)}
     operator.follow("Repair")
     wait_for_members(host, pods)
-    lose_most_volumes(pods)
+
+    # This time the last seat has the data.
+    operator.seat = pods
+    lose_most_volumes(pods, survivor=pods)
 
     # The usual Job stays pending. The operator interrupts the wait, and leaves the Job behind.
-    operator.type(f"({procedures()['Most volumes are lost'][0][1]}) &")
+    usual = procedures()["Most volumes are lost"][0][1].replace("seat=1\n", f"seat={pods}\n")
+    operator.type(f"({usual}) &")
     wait_until("the Job has a pod", lambda: any(name.startswith("orders-repair-") for name in host.api.objects("pods")))
     operator.type("kill $! && ! wait $!")
     operator.follow("Volumes in several zones")
@@ -697,6 +705,23 @@ def restores(host: Host, pods: int) -> None:
     left = host.api.objects("persistentvolumeclaims").keys()
     assert left == {"orders-archive"} | {f"data-2-orders-{seat}" for seat in seats(pods)}, left
     writer.check()
+    restores_with_key(operator, archive)
+
+
+def restores_with_key(operator: Operator, archive: Path) -> None:
+    """The backup follows the restored cluster. Once it encrypts, the Jobs get the private key from a Secret."""
+    run("age-keygen", "-o", "archive.key")
+    public_key = run("age-keygen", "-y", "archive.key").strip()
+    run("kubectl", "-n", "shop", "create", "secret", "generic", "archive-key", "--from-file=key=archive.key")
+    operator.edit(json.dumps({"backup": {"args": ["--encrypt-to", public_key], "verify": {"keySecret": "archive-key"}}}))
+    operator.type("apply && kubectl -n shop rollout status deployment/orders-backup && q call set key=secret value=1")
+    wait_for_archive(archive, "secret", "--key", "archive.key")
+    operator.follow("Verify the backup")
+
+    # This is the second restore, so it takes generation 3.
+    restore = procedures()["Restore a backup"][0][1].replace("generation=2", "generation=3,repair.secret=archive-key")
+    operator.type(restore, fails=True)
+    operator.type(restore.replace("$config", "$config,--key,/etc/quorate/repair/key"))
 
 
 def upgrades(host: Host, pods: int) -> None:
