@@ -11,6 +11,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import threading
 import time
 import traceback
@@ -213,7 +214,10 @@ class Pod:
         """Stops the container, and kills it after `seconds`."""
         # Podman may not have created the container yet.
         while self.process.poll() is None:
-            run("podman", "stop", "--ignore", f"--time={seconds}", self.id)
+            command = ["podman", "stop", "--ignore", f"--time={seconds}", self.id]
+            done = subprocess.run(command, text=True, capture_output=True, check=False)
+            # Despite --ignore, this fails if `podman run --rm` removes the container at the same time.
+            assert done.returncode == 0 or "no such container" in done.stderr, done.stderr
             time.sleep(0.2)
 
 
