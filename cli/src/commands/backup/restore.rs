@@ -90,10 +90,11 @@ pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Resul
     } else {
         LaterAccess::default()
     };
-    args.access.check_revocations(&later)?;
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
     let state = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
+    // This check comes second, so that an error about the state itself is the one that is reported.
+    args.access.check_revocations(&later)?;
     let restored = restore.finish(&file, args.access, &later, options).await?;
 
     let outcome = if args.dry_run {

@@ -121,7 +121,7 @@ impl RestoredAccess {
         let keys = format_keys(&self.keys);
         if !self.kept {
             let revoked = names_line(
-                "If the file has revoked keys of these names, they work again",
+                "Revoked keys of these names work again if the file still lists them",
                 &self.revoked,
             );
             return format!(
@@ -150,4 +150,23 @@ fn names_line(label: &str, names: &BTreeSet<String>) -> String {
     }
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     format!("{label}: {}\n", names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_backup::Error;
+
+    use super::*;
+
+    #[test]
+    fn unreadable_revocations_stop_a_restore_unless_a_flag_accepts_that() {
+        let no_flag = RestoredAccessArgs { without_access: false, with_access: false };
+        assert!(no_flag.check_revocations(&LaterAccess::default()).is_ok());
+
+        let obstacle = Some(Error::Locked("no key fits".to_owned()));
+        let locked = LaterAccess { obstacle, ..LaterAccess::default() };
+        assert!(no_flag.check_revocations(&locked).is_err());
+        let with_access = RestoredAccessArgs { with_access: true, ..no_flag };
+        assert!(with_access.check_revocations(&locked).is_ok());
+    }
 }
