@@ -57,7 +57,7 @@ fn fourth_seat_joins_and_stays_out_after_its_removal() {
     site.operate(&commands("run/nodes.md", "Add a node", &mut exports));
     site.operate(&format!(
         "{exports}check_voters 1 2 3
-        status_says 10.0.0.4:7401
+        status_says 10.0.0.4:7400,7401
         quorate cluster remove 4 --yes
         lose_disk 4
         wait_until on 4 \"grep -F 'the seat is not open' /var/log/quorate.log\"
