@@ -167,7 +167,10 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let mut index_during_work = 0;
     for module in &modules[1..] {
         let output = ledger.deploy(module, &[]).await;
-        assert!(!output.contains(" steps"), "commands have waited for a migration: {output}");
+        // On a busy machine, the trial on a copy prints its progress, also in steps.
+        let mut lines = output.lines().filter(|line| !line.starts_with("trying the activation"));
+        let has_waited = lines.any(|line| line.contains(" steps"));
+        assert!(!has_waited, "commands have waited for a migration: {output}");
         if module != &modules[3] {
             index_during_work = ledger.interrupt_work().await;
         }
