@@ -35,6 +35,17 @@ export function button(title, output, work, properties = {}) {
 }
 
 /**
+ * Marks a button as one that `main.js` disables while the cluster has no leader. Returns the button.
+ * @param {Cluster} cluster
+ * @param {HTMLButtonElement} element
+ */
+export function needsLeader(cluster, element) {
+  element.classList.add("needs-leader");
+  requireLeader(cluster, [element]);
+  return element;
+}
+
+/**
  * Disables buttons while the cluster has no leader, and says so in their tooltip.
  * @param {Cluster} cluster
  * @param {Iterable<HTMLButtonElement>} buttons

@@ -1,6 +1,6 @@
 // Requests to `quorate console`, the process that serves this page. That process passes them on to the nodes.
 
-/** @import { CallKind, DryRun, Report } from "./types.js" */
+/** @import { CallKind, Correction, DryRun, History, Report } from "./types.js" */
 
 /** `quorate console` needs at most 8 s for the status, even if nodes are silent. */
 const STATUS_MS_MAX = 12_000;
@@ -90,6 +90,31 @@ export const judgeDryRun = (report) =>
  * @returns {Promise<{ index: string, answer: string }>}
  */
 export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", body: json });
+
+/**
+ * Sends a correction to the leader. `quorate console` finds the leader, and repeats the request if that is safe.
+ * @param {Correction & { "idempotency-key": string }} correction
+ * @returns {Promise<{ index: string }>}
+ */
+export const postCorrection = (correction) =>
+  request("/correction", { method: "POST", body: JSON.stringify(correction) });
+
+/**
+ * Searches the archive for the changes of a row. This has no time limit, but ends when `signal` is aborted.
+ * @param {{ collection: string, key: string, since: string, before?: string }} search
+ * @param {AbortSignal} signal
+ * @returns {Promise<History | { "no-archive": true }>}
+ */
+export const getHistory = (search, signal) => request(`/history?${queryText(search)}`, { signal });
+
+/**
+ * Encodes the parameters of a request, and leaves out those that are undefined.
+ * @param {Record<string, string | undefined>} parameters
+ */
+export const queryText = (parameters) =>
+  Object.entries(parameters)
+    .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
+    .join("&");
 
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));

@@ -46,6 +46,7 @@ export const createSvg = (name, properties = {}, ...content) =>
  * @template Row
  * @typedef {object} Column
  * @property {string} title
+ * @property {string} [remark] Stands below the title.
  * @property {(row: Row) => Content} value
  * @property {string} [style] Classes: `number` aligns to the right, and `wide` takes the free space.
  */
@@ -59,9 +60,13 @@ export const createSvg = (name, properties = {}, ...content) =>
  */
 export function table(columns, rows, empty, key) {
   if (rows.length === 0) return placeholder(empty);
-  const head = columns.map(({ title, style }) => create("th", { scope: "col", class: style }, title));
+  const head = columns.map(({ title, remark, style }) =>
+    create("th", { scope: "col", class: style }, title, remark && detail(remark)),
+  );
   const body = rows.map((row) => {
-    const cells = columns.map(({ value, style }) => create("td", { class: style }, value(row)));
+    const cells = columns.map(({ title, value, style }) =>
+      create("td", { class: style, "data-title": title }, value(row)),
+    );
     return create("tr", { "data-key": key?.(row) }, cells);
   });
   return create("table", {}, create("thead", {}, create("tr", {}, head)), create("tbody", {}, body));

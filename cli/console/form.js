@@ -5,6 +5,7 @@
 /** @import { Schema, Type } from "./types.js" */
 import { create, detail, docComment } from "./elements.js";
 import { isJson } from "./format.js";
+import { joinObject } from "./json-text.js";
 import { example, fieldNames, resolve, typeText } from "./schema.js";
 
 /**
@@ -47,8 +48,7 @@ function controlOf(schema, field, isRequired) {
  * @param {[string, string | undefined][]} entries
  */
 function objectText(entries) {
-  const present = entries.filter(([, json]) => json !== undefined);
-  return `{${present.map(([key, json]) => `${JSON.stringify(key)}:${json}`).join(",")}}`;
+  return joinObject(entries.flatMap(([name, json]) => (json === undefined ? [] : [[name, json]])));
 }
 
 /**

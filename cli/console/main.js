@@ -1,6 +1,7 @@
 // The entry point of the console. Shows the verdict on the cluster's health, and below it the page that the URL's
 // fragment names. Refreshes both.
 
+import { requireLeader } from "./actions.js";
 import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { create, prose } from "./elements.js";
@@ -9,6 +10,7 @@ import { openCall } from "./pages/call.js";
 import { openClients } from "./pages/clients.js";
 import { openData } from "./pages/data.js";
 import { openFunctions } from "./pages/functions.js";
+import { openJobs } from "./pages/jobs.js";
 import { openLimits } from "./pages/limits.js";
 import { openLogs } from "./pages/logs.js";
 import { openModules } from "./pages/modules.js";
@@ -25,6 +27,7 @@ const PAGES = [
   { name: "cluster", title: "Cluster", open: openOverview },
   { name: "functions", title: "Functions", open: openFunctions },
   { name: "data", title: "Data", open: openData },
+  { name: "jobs", title: "Jobs", open: openJobs },
   { name: "modules", title: "Modules", open: openModules },
   { name: "sessions", title: "Sessions", open: openSessions },
   { name: "clients", title: "Clients", open: openClients },
@@ -63,12 +66,16 @@ function showVerdict() {
   recorder.observe(cluster);
   update(find("#verdict"), verdictView(verdict, cluster.checkedAt));
   update(find("#cluster"), cluster.name);
+  const buttons = /** @type {NodeListOf<HTMLButtonElement>} */ (document.querySelectorAll(".needs-leader"));
+  requireLeader(cluster, buttons);
   const alarm = cluster.checkedAt === null ? "" : ALARMS[verdict.tone];
   document.title = `${alarm}${page.title} – Quorate ${cluster.name}`;
 }
 
 function openPage() {
-  page = PAGES.find(({ name }) => `#${name}` === location.hash) ?? PAGES[0];
+  // A page may append something of its own, as in `#data/orders`.
+  const [fragment] = location.hash.split("/");
+  page = PAGES.find(({ name }) => `#${name}` === fragment) ?? PAGES[0];
   const links = PAGES.map(({ name, title }) =>
     create("a", { href: `#${name}`, "aria-current": name === page.name ? "page" : undefined }, title),
   );

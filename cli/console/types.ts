@@ -8,6 +8,8 @@ export interface Report {
   service?: string;
   /** The flags with which the CLI chooses this cluster. */
   "service-flags"?: string;
+  /** The number of partitions of the service. */
+  partitions?: number;
   leader?: string;
   problems: string[];
   /**
@@ -271,6 +273,153 @@ export interface Entries extends DataSource {
   entries: Entry[];
   /** The parameter `after` for the next page. Absent on the last page. */
   next?: string;
+}
+
+/** The collections of the application. */
+export interface Catalog extends DataSource {
+  /** How much the module says about its collections. The console sets "old-node" if the node has no catalog. */
+  described: "fully" | "partly" | "no" | "old-node";
+  /** False if there may be other collections. */
+  complete: boolean;
+  collections: Collection[];
+}
+
+export interface Collection {
+  name: string;
+  /** Such as "map", "set", "item" or "jobs". A table is a "map". The module does not declare an "unknown" one. */
+  kind: string;
+  keys: number;
+  /** The collection has more keys than were counted. */
+  more?: boolean;
+  /** The types of the parts of a key. Empty for an item, and null if they are unknown. */
+  key: string[] | null;
+  codec: string;
+  /** The newest version of the rows' type. */
+  version: number;
+  /** Operators may correct the rows, or try the failed jobs again. */
+  editable: boolean;
+  columns: Column[];
+  indexes: Index[];
+  jobs?: JobCounts;
+}
+
+/** A field of the rows. */
+export interface Column {
+  /** The name and its aliases. */
+  names: string[];
+  type: string;
+}
+
+export interface Index {
+  name: string;
+  /** The types of the parts of the indexed field, or null if they are unknown. */
+  field: string[] | null;
+  unique: boolean;
+  /** The index is not complete, so it cannot be read. */
+  staged: boolean;
+}
+
+/** A text, or with `cut` only its start. */
+export interface Excerpt {
+  text: string;
+  cut: boolean;
+}
+
+/** A row has `cells` if it is an object in JSON, and otherwise `value` and `format`. */
+export interface Row {
+  /** Stands for the exact bytes of the key, as in `quorate data`. */
+  key: string;
+  /** The parts of the key, for people. */
+  "key-parts"?: string[];
+  /** The parts of the field by which an index has found the row. */
+  field?: string[];
+  version: number;
+  /** The JSON of each field, by its name. */
+  cells?: Record<string, Excerpt>;
+  value?: Excerpt;
+  format?: string;
+}
+
+export interface Rows extends DataSource {
+  rows: Row[];
+  /** The parameter `after` for the next page. Absent on the last page. */
+  next?: string;
+}
+
+/** An operator's change of one row, or another attempt for a failed job. */
+export interface Correction {
+  collection: string;
+  /** The key of the row, or the id of the job. An item has none. */
+  key?: string;
+  action: "set" | "patch" | "delete" | "retry";
+  /** JSON: the whole row for "set", and an object with the changed fields for "patch". */
+  value?: string;
+  /** The stored value that the operator has seen. Absent for a new row. */
+  seen?: { format: string; value: string };
+  /** A new row needs it in a service with several partitions. */
+  "partition-key"?: string;
+}
+
+/** One change of a row. `before` and `after` are null if the row did not exist. */
+export interface Change {
+  time: string;
+  index: string;
+  /** The authenticated client or operator. */
+  caller: string | null;
+  user?: string;
+  /** Such as "command", "timer" or "correction". */
+  cause: string;
+  command?: string | null;
+  before: Entry | null;
+  after: Entry | null;
+}
+
+/** The changes of a row that an archive has, newest first. */
+export interface History {
+  changes: Change[];
+  /** The parameter `before` for earlier changes. */
+  next?: string;
+  searched: { from: string; to: string }[];
+  /** The archive lacks entries between the searched times. */
+  "has-gap": boolean;
+  /** The archive begins before the searched times. */
+  "has-earlier": boolean;
+  /** The archive has the newest entries of the cluster. */
+  "is-current": boolean;
+  "other-timelines": number;
+}
+
+/** A job is "pausing" between a failed attempt and the next one. */
+export type JobState = "waiting" | "running" | "pausing" | "failed";
+
+export type JobCounts = Record<JobState | "finished" | "workers", number>;
+
+export interface Job {
+  id: string;
+  state: JobState;
+  attempt: number;
+  "attempts-left": number;
+  /** The session of the worker. */
+  worker: string | null;
+  /** The error of the last failed attempt. */
+  error: string | null;
+  /** The end of the lease, or the time of the next attempt. */
+  due: string | null;
+  /** JSON. */
+  payload: Excerpt;
+}
+
+/** A timer, or the next run of a schedule. */
+export interface Timer {
+  kind: string;
+  name: string;
+  key: string;
+  due: string;
+  "every-ms"?: number;
+  /** The cron expression of a schedule. */
+  expression?: string;
+  "failing-since"?: string;
+  error?: string;
 }
 
 /** A JSON Schema. */

@@ -97,7 +97,7 @@ pub(crate) enum Command {
     /// Show and change the limits of the cluster
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
-    /// Show the data that the module has stored
+    /// Show the data that the module has stored, or correct a row
     #[command(subcommand)]
     Data(data::DataCommand),
     /// Save the data of a cluster to a file, for copies and tests

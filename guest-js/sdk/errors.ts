@@ -20,6 +20,8 @@ export class Refusal extends Error {
   /** A stored key or value cannot be decoded. Its type has changed without a migration. */
   static readonly MALFORMED_STATE = 0xffff_0002;
   /** An encoded key has more than 1,024 bytes. */
+  /** The amount of a row for the sum of an index is not an integer of 64 bits. */
+  static readonly NOT_ENCODABLE = 0xffff_0003;
   static readonly KEY_TOO_LONG = 0xffff_0004;
   /** A value has more than 1 MiB or 100 levels of nesting, or a job or message more than 128 KiB. */
   static readonly VALUE_TOO_LARGE = 0xffff_0005;
@@ -51,6 +53,8 @@ export class Refusal extends Error {
   static readonly WRONG_PAIR_STATE = 0xffff_0012;
   /** The new module needs the background work on a table to finish first. A deployment waits for that by itself. */
   static readonly WORK_PENDING = 0xffff_0013;
+  /** An operator's correction has found a row or job that is not as the operator has seen it. */
+  static readonly VALUE_CHANGED = 0xffff_0015;
 
   readonly code: number;
 

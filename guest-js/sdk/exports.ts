@@ -15,6 +15,7 @@ import { type Bytes, host } from "./runtime.ts";
 import type { StateVersions } from "./state-versions.ts";
 import { describeBackgroundWork, describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
+import { runCorrection } from "./store/correction.ts";
 import { runStep } from "./store/migration.ts";
 import { startSchedules } from "./store/schedules.ts";
 import * as sessions from "./store/session-hooks.ts";
@@ -52,6 +53,8 @@ const Tag = {
   describeBackgroundWork: 19,
   /** As `rewriteValues`, but old rows are not upgraded. */
   rewriteInOwnVersion: 20,
+  /** An operator corrects a row, or has a failed job tried again. */
+  correction: 21,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -183,6 +186,8 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
       return showKey(input.integer(4), input.rest());
     case Tag.describeBackgroundWork:
       return describeBackgroundWork();
+    case Tag.correction:
+      return runCorrection(cx, input);
     default:
       // Newer nodes may report other events.
       return "";

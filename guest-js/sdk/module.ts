@@ -33,6 +33,8 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   migrateDownTo?: Record<number, Migration | { from: number; migrate: Migration }>;
   /** Collections, timers and fields of another version whose data a deployment may lose, such as `"cards.remark"`. */
   dropped?: string[];
+  /** `false` forbids operators to correct any row with `quorate data`, and to try a failed job again. */
+  edits?: boolean;
   /** Runs when a cluster installs the module, but not at an upgrade. */
   init?: (cx: Context, argument: string) => Ignored;
   /** Runs when a client opens a session. A refusal rejects the session. */

@@ -5,6 +5,7 @@ import type { ErrorClass } from "./errors.ts";
 import type { OutboxInterface } from "./messages/outbox.ts";
 import type { Requests } from "./requests.ts";
 import type { Collection } from "./store/collection.ts";
+import type { Editable } from "./store/editable.ts";
 import type { Schedule } from "./store/schedules.ts";
 import type { Stored } from "./store/stored.ts";
 import type { Timers } from "./store/timers.ts";
@@ -16,6 +17,8 @@ interface Registry {
   schedules: Schedule[];
   /** The types of all stored data, for the check before a deployment. */
   stored: Stored[];
+  /** The collections whose kinds can carry out an operator's corrections. */
+  editable: Editable[];
   errors: ErrorClass[];
   requests: Requests<unknown>[];
   /** Only typed jobs. */
@@ -28,6 +31,7 @@ export const registry: Registry = {
   timers: [],
   schedules: [],
   stored: [],
+  editable: [],
   errors: [],
   requests: [],
   jobs: [],

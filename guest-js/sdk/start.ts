@@ -12,6 +12,7 @@ import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
 import { StateVersions } from "./state-versions.ts";
+import { moduleEdits } from "./store/editable.ts";
 import { project } from "./types/unknown-fields.ts";
 import { VERSION } from "./version.ts";
 
@@ -37,6 +38,7 @@ export function start(module: Module, { name, version, strict }: Settings): void
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
   project.isStrict = strict === true;
+  moduleEdits.areAllowed = module.edits !== false;
   phase.current = "running";
   host.register({
     manifest: {

@@ -13,6 +13,7 @@ import { Requests } from "./requests.ts";
 import { type TypedJobs, WORK_ON } from "./store/typed-jobs.ts";
 import { failureOf, SimulationError } from "./test/failures.ts";
 import { parse, stringify } from "./test/json.ts";
+import { Operator } from "./test/operator.ts";
 import { environment, type LogLine, send } from "./test/process.ts";
 import { attempt, type JobAttempt } from "./test/work.ts";
 import type { Json } from "./types/containers.ts";
@@ -206,6 +207,11 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
   /** The lines that the module has logged. */
   get logs(): LogLine[] {
     return this.cluster.logs;
+  }
+
+  /** Corrects rows and retries failed jobs, as `quorate data` does. */
+  get operator(): Operator {
+    return new Operator((step) => this.step(step));
   }
 
   /** Returns a sender who has signed in with this id, and whose token has these claims. */

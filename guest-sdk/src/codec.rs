@@ -106,6 +106,13 @@ pub trait Codec<T> {
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         Self::encode(value)
     }
+
+    /// Decodes the JSON with which an operator corrects a stored value.
+    #[doc(hidden)]
+    fn __from_operator(json: &str) -> Result<T, Malformed> {
+        let _ = json;
+        Err(Malformed::new("the collection does not store JSON, so its rows can only be deleted"))
+    }
 }
 
 /// Name of a codec in the module's manifest.
@@ -150,6 +157,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         to_stored_json(value)
+    }
+
+    fn __from_operator(json: &str) -> Result<T, Malformed> {
+        let value: T = from_json(json.as_bytes())?;
+        // `check_fields` decodes from a string, which would add a second decoder for each stored type to the module.
+        let encode = |value: &T| serde_json::to_string(value).ok();
+        let reread = |json: &str| encode(&from_json::<T>(json.as_bytes()).ok()?);
+        dropped_fields::refuse(json, &|| encode(&value), &reread).map_err(Malformed)?;
+        check_numbers(json.as_bytes(), &value)?;
+        Ok(value)
     }
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
@@ -215,6 +232,10 @@ impl Codec<()> for Raw {
 
     fn decode(bytes: &[u8]) -> Result<(), Malformed> {
         if bytes.is_empty() { Ok(()) } else { Err(Malformed::new("expected no bytes")) }
+    }
+
+    fn __from_operator(json: &str) -> Result<(), Malformed> {
+        from_json(json.as_bytes())
     }
 }
 

@@ -15,7 +15,7 @@ use crate::host::{Host, LOG_BYTES_MAX, Level};
 use crate::module::Module;
 use crate::random::{OwnPartition, Random};
 use crate::session::{SessionId, Timestamp};
-use crate::store::declaration::{Declaration, assert_listed, assert_name_listed};
+use crate::store::declaration::{Declaration, assert_listed, assert_name_listed, is_listed};
 use crate::store::migration::Conversions;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
@@ -26,9 +26,12 @@ pub struct ReadContext<'a> {
     header: Header,
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
+    is_migrating: bool,
     /// Panics for an unlisted handle. `None` unless the module is a strict `#[module]`. It is a function pointer,
     /// because this type does not know the module.
     assert_listed: Option<fn(&Declaration)>,
+    /// Tells whether the module lists a handle. `None` unless it is a `#[module]`, strict or not.
+    is_listed: Option<fn(&Declaration) -> bool>,
 }
 
 impl<'a> ReadContext<'a> {
@@ -36,7 +39,14 @@ impl<'a> ReadContext<'a> {
         let must_list_all = M::__IS_STRICT && M::__DEFINITION.is_some();
         let assert_listed: Option<fn(&Declaration)> =
             if must_list_all { Some(assert_listed::<M>) } else { None };
-        Self { host, header, may_write: false, assert_listed }
+        let is_listed: Option<fn(&Declaration) -> bool> =
+            if const { M::__DEFINITION.is_some() } { Some(is_listed::<M>) } else { None };
+        Self { host, header, may_write: false, is_migrating: false, assert_listed, is_listed }
+    }
+
+    /// Returns true if the module is a `#[module]`, and does not list this handle.
+    pub(crate) fn is_unlisted(&self, handle: &Declaration) -> bool {
+        self.is_listed.is_some_and(|is_listed| !is_listed(handle))
     }
 
     /// Returns the store, for an access to the collection that the constant `handle` declares.
@@ -53,6 +63,10 @@ impl<'a> ReadContext<'a> {
     /// Returns true if the module must list each collection and timer that it uses.
     pub(crate) fn needs_listed(&self) -> bool {
         self.assert_listed.is_some()
+    }
+
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.is_migrating
     }
 
     /// Returns the host, unless this is a query.
@@ -175,8 +189,6 @@ pub struct Context<'a, M> {
     pub(crate) has_written: bool,
     /// Set while a `#[refused]` function runs, which may send even to a full outbox.
     pub(crate) is_handling_refusal: bool,
-    /// Set during a migration, which also uses the handles of the other version.
-    allows_unlisted: bool,
     module: PhantomData<fn() -> M>,
 }
 
@@ -190,7 +202,6 @@ impl<'a, M: Module> Context<'a, M> {
             conversions: None,
             has_written: false,
             is_handling_refusal: false,
-            allows_unlisted: false,
             module: PhantomData,
         }
     }
@@ -199,15 +210,15 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.host
     }
 
-    /// Turns off both checks of handles, for a migration.
-    pub(crate) fn allow_unlisted(&mut self) {
-        self.allows_unlisted = true;
+    /// Turns off both checks of handles, because a migration also uses the handles of the other version.
+    pub(crate) fn begin_migration(&mut self) {
+        self.read.is_migrating = true;
         self.read.assert_listed = None;
     }
 
     /// Call this before writing a value. Panics if a `#[module]`, strict or not, lists no collection of this name.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
-        if const { M::__DEFINITION.is_some() } && !self.allows_unlisted {
+        if const { M::__DEFINITION.is_some() } && !self.read.is_migrating {
             assert_name_listed::<M>(handle);
         }
     }
@@ -226,8 +237,8 @@ impl<'a, M: Module> Context<'a, M> {
         part: impl FnOnce(&mut Context<'_, M>) -> T,
     ) -> T {
         let mut inner = Context::new(host, self.read.header.clone());
-        if self.allows_unlisted {
-            inner.allow_unlisted();
+        if self.read.is_migrating {
+            inner.begin_migration();
         }
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);

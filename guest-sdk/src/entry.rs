@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::functions::checks;
 use crate::host::Host;
 use crate::module::{Module, Timer};
-use crate::store::{activation, check, migration, session_hooks, stored, typed_jobs};
+use crate::store::{activation, check, correction, migration, session_hooks, stored, typed_jobs};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
 use crate::{messages, place};
@@ -136,6 +136,11 @@ fn operation<M: Module>(
         (Export::Apply, Call::Command { payload }, _) => {
             return command(cx, payload).map(Returned::Response);
         }
+        (Export::Apply, Call::Correction { payload }, _) => {
+            if let Some(correction) = wire::decode_correction(payload) {
+                return correction::run(cx, &correction).map(Returned::Response);
+            }
+        }
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
             session_hooks::begin(cx, session, &capabilities)?;
             M::session_created(cx, session, &capabilities)?;
@@ -181,11 +186,11 @@ fn operation<M: Module>(
         (Export::Init, Call::Init { argument }, _) => install(cx, argument)?,
         (Export::Migrate, Call::Migrate(step), _) => {
             checks::check_module::<M>()?;
-            cx.allow_unlisted();
+            cx.begin_migration();
             return migration::migrate(cx, step);
         }
         (Export::MigrateDown, Call::Migrate(step), _) => {
-            cx.allow_unlisted();
+            cx.begin_migration();
             return migration::migrate_down(cx, step);
         }
         (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {

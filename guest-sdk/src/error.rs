@@ -73,6 +73,8 @@ impl Error {
     pub const WORK_PENDING: u32 = 0xffff_0013;
     /// The module has passed on an error of another type; see [`Error::other`].
     pub const OTHER: u32 = 0xffff_0014;
+    /// An operator's correction has found a row or job that is not as the operator has seen it.
+    pub const VALUE_CHANGED: u32 = 0xffff_0015;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

@@ -110,8 +110,8 @@ pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use store::{
     AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job,
     JobState, JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap,
-    Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, TypedJobs,
-    Upgrade,
+    Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, Totals, TypedJobs,
+    Upgrade, words,
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;
@@ -267,6 +267,7 @@ pub mod __private {
     pub use crate::store::cron::{Cron, TimeZone};
     pub use crate::store::row_versions::RowVersions;
     pub use crate::store::schedules::Schedule;
+    pub use crate::store::stored::key_types;
     pub use crate::store::typed_jobs::DoneJob;
     pub use crate::work::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
 }

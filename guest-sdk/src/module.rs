@@ -70,6 +70,10 @@ pub trait Module: Sized + 'static {
     /// Collections, timers and fields of another version whose data this module gives up: `"drafts"`,
     /// `"cards.remark"`. A deployment refuses to lose any others.
     const DROPPED: &'static [&'static str] = &[];
+    /// False if operators may not correct any row of this module with `quorate data`, nor try a failed job again.
+    ///
+    /// This prevents only mistakes, because an operator can deploy other code.
+    const ALLOWS_EDITS: bool = true;
     /// The commands, queries and errors that [`#[module]`](macro@crate::module) has found. `None` without the macro.
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;

@@ -12,16 +12,21 @@ pub(crate) mod atomic;
 mod budget;
 pub(crate) mod check;
 mod collection;
+pub(crate) mod correction;
 pub(crate) mod cron;
 mod cursor;
 pub(crate) mod declaration;
 mod duplicates;
+mod index_entry;
+mod index_totals;
+mod integer_pair;
 mod item;
 mod job;
 mod job_records;
 mod job_scheduler;
 mod jobs;
 mod key;
+mod leftovers;
 mod manual_migration;
 mod map;
 pub(crate) mod migration;
@@ -44,9 +49,12 @@ mod table_record;
 mod table_repair;
 mod timers;
 mod topics;
+mod totals;
 pub(crate) mod typed_jobs;
+mod words;
 
 pub use collection::{Collection, Collections};
+pub use index_totals::Totals;
 pub use item::Item;
 pub use job::{FailedJob, Job, JobState, JobTotals};
 pub use jobs::Jobs;
@@ -66,6 +74,7 @@ pub use table_index::{Index, Rows, TableIndex};
 pub use timers::Timers;
 pub use topics::Topics;
 pub use typed_jobs::TypedJobs;
+pub use words::words;
 
 use std::fmt;
 
@@ -80,6 +89,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 #[doc = include_str!("../../docs/build/jobs.md")]
 #[doc = include_str!("../../docs/build/messages.md")]
 #[doc = include_str!("../../docs/build/migrations.md")]
+#[doc = include_str!("../../docs/build/totals-and-search.md")]
 #[doc = include_str!("../../docs/build/users.md")]
 struct Manual;
 

@@ -76,6 +76,10 @@ pub(crate) mod bytes {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
             Vec::decode(encoded).map(Self)
         }
+
+        fn __types() -> Vec<String> {
+            Vec::<u8>::__types()
+        }
     }
 }
 
@@ -117,6 +121,10 @@ mod dates {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
             key_field("date", || Self::from_num_days_from_ce_opt(i32::decode(encoded)?))
         }
+
+        fn __types() -> Vec<String> {
+            vec!["date".to_owned()]
+        }
     }
 
     impl EncodeKey for DateTime<Utc> {
@@ -131,6 +139,10 @@ mod dates {
                 let (seconds, nanos) = Key::decode(encoded)?;
                 Self::from_timestamp(seconds, nanos)
             })
+        }
+
+        fn __types() -> Vec<String> {
+            vec!["date-time".to_owned()]
         }
     }
 }

@@ -6,6 +6,7 @@
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
+use crate::store::correction::{Action, Correction, KeyMeaning};
 use crate::user::User;
 
 /// Fields at the start of every input.
@@ -86,6 +87,10 @@ pub(crate) enum Call<'a> {
     },
     /// Tell operators which tables are converting rows or filling indexes.
     DescribeBackgroundWork,
+    /// An operator corrects a row. [`decode_correction`] reads the payload.
+    Correction {
+        payload: &'a [u8],
+    },
     /// A call that only newer hosts make.
     Unknown,
 }
@@ -201,6 +206,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         },
         18 => Call::ShowKey { position: reader.u32()?, key: reader.rest() },
         19 => Call::DescribeBackgroundWork,
+        21 => Call::Correction { payload: reader.rest() },
         _ => Call::Unknown,
     };
     Some((header, call))
@@ -215,6 +221,30 @@ pub(crate) fn split_user(payload: &[u8]) -> Option<(Option<User>, &[u8])> {
         json => Some(User::from_json(json).ok()?),
     };
     Some((user, reader.rest()))
+}
+
+/// Decodes the payload of a correction. Returns `None` for an action that only newer hosts have.
+pub(crate) fn decode_correction(payload: &[u8]) -> Option<Correction<'_>> {
+    let mut reader = Reader(payload);
+    let action = match reader.u8()? {
+        1 => Action::Set,
+        2 => Action::Patch,
+        3 => Action::Delete,
+        4 => Action::Retry,
+        _ => return None,
+    };
+    let collection = reader.text()?;
+    let key = reader.text()?;
+    let value = reader.text()?;
+    let has_seen_row = reader.u8()? == 1;
+    let seen = if has_seen_row { Some(reader.bytes()?) } else { None };
+    let has_partition_key = reader.u8()? == 1;
+    let partition_key = if has_partition_key { Some(reader.text()?) } else { None };
+    let mut meanings = Vec::new();
+    for _ in 0..reader.u32()? {
+        meanings.push(KeyMeaning { types: reader.text()?, bytes: reader.bytes()? });
+    }
+    Some(Correction { action, collection, key, value, seen, partition_key, meanings })
 }
 
 /// Result of a successful call.

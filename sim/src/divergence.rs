@@ -123,6 +123,7 @@ pub(crate) fn name(call: &RecordedCall) -> &'static str {
         (Export::Apply, Some(tag::SESSION_EXPIRED)) => "the hook for an ended session",
         (Export::Apply, Some(tag::REQUEST_ACKNOWLEDGED)) => "the hook for acknowledged requests",
         (Export::Apply, Some(tag::TIMER)) => "the hook for a timer",
+        (Export::Apply, Some(tag::CORRECTION)) => "the correction",
         (Export::Apply, _) => "apply",
         (Export::Init, _) => "init",
         (Export::Query, _) => "the query",

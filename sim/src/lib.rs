@@ -78,7 +78,9 @@ pub use calls::{SessionCaller, UserCaller};
 pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
-pub use machine::{Checks, End, FailedHook, Fuel, PayloadKind, Request, SimMachine, SimResult};
+pub use machine::{
+    Checks, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request, SimMachine, SimResult,
+};
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 pub use sim::{Sim, Untyped, UpgradeFailed};
 

@@ -30,12 +30,14 @@ use crate::recorder::{InstanceMode, RecordedCall, Recorder};
 
 mod clients;
 mod modules;
+mod operator;
 pub(crate) mod snapshots;
 mod time;
 mod users;
 
 use clients::Client;
 pub use clients::{End, Request};
+pub use operator::OperatorCaller;
 
 /// Replicated time before the first log entry, 2025-01-01, in microseconds since the Unix epoch.
 pub(crate) const START_US: u64 = 1_735_689_600_000_000;
@@ -565,6 +567,7 @@ fn describe(operation: &Operation, index: u64) -> String {
         Operation::UserCommand { user, payload, .. } => {
             format!("command {} of the user {user}", divergence::text(payload))
         }
+        Operation::OperatorCommand { .. } => "the correction of an operator".to_owned(),
         Operation::Acknowledge { session, up_to, .. } => {
             format!("the acknowledgement of request {up_to} by session {session}")
         }

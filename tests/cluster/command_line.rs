@@ -1,6 +1,7 @@
 //! Tests the commands of the CLI that need a cluster. This file has the helpers that run the CLI.
 
 mod data_commands;
+mod data_corrections;
 mod module_commands;
 mod module_deploy;
 mod session_commands;

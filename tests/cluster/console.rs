@@ -1,16 +1,22 @@
 //! Tests the web pages of `quorate console` in Chromium, and checks the types of its scripts.
 //!
-//! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`.
+//! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`, and
+//! those for the pages Data and Jobs in `console/application.js`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Process, Settings, free_ports, succeed};
+use quorate_tests::{Cluster, Process, Settings, free_ports, succeed, wait_until};
 use serde_json::json;
 
 use super::interop::environment::Environment;
+use super::typescript::project::Project;
+
+/// Does the jobs `reminders` of `console/clinic.ts`. The job `slow` runs as long as the worker, and all others fail.
+const WORKER_SCRIPT: &str =
+    "if grep -q slow; then while kill -0 $PPID; do sleep 1; done; fi; exit 1";
 
 fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
@@ -37,33 +43,58 @@ async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
     billing
 }
 
+/// A running `quorate console`.
+struct Console {
+    process: Process,
+    /// The address of its page.
+    address: String,
+}
+
+impl Console {
+    /// Returns the command that starts a console for all nodes of `cluster`.
+    fn command(cluster: &Cluster) -> Command {
+        cluster.quorate_command(&["console", "--port", "0"])
+    }
+
+    fn start(command: &mut Command) -> Self {
+        let (process, mut output) = Process::with_output(command);
+        let first_line = output.next().unwrap().unwrap();
+        let address = first_line.trim().strip_prefix("console ").unwrap().to_owned();
+        Self { process, address }
+    }
+}
+
 /// Runs a scenario of `browser.js` against a cluster with one of the prebuilt modules.
-///
-/// To change the cluster, the script prints a request such as `["kill","2"]`, and waits for a line in return.
 async fn run_in_browser(scenario: &str, module: &str) {
-    let environment = Environment::browser();
     let module = in_repository(&format!("modules/prebuilt/{module}.wasm")).display().to_string();
     let secure = matches!(scenario, "clients" | "services");
     let settings = Settings { module: module.clone(), secure, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
 
-    // Start the console. Its first line has its address.
-    let mut command = cluster.quorate_command(&["console", "--port", "0"]);
+    let mut command = Console::command(&cluster);
+    if scenario == "contact" {
+        command.env("QUORATE_ENDPOINTS", cluster.endpoint(NodeId(1)));
+    }
     let _second_cluster = if scenario == "services" {
         Some(add_services(&cluster, &mut command).await)
     } else {
         None
     };
-    let (console, mut output) = Process::with_output(&mut command);
-    let line = output.next().unwrap().unwrap();
+    let console = Console::start(&mut command);
     let parameters = json!({
-        "address": line.trim().strip_prefix("console ").unwrap(),
-        "consoleProcess": console.id(),
+        "address": console.address,
+        "consoleProcess": console.process.id(),
         "http": cluster.http_address(NodeId(1)).to_string(),
         "module": module,
     });
+    run_script(scenario, &parameters, &mut cluster).await;
+}
 
-    // Start the script, and carry out its requests until it ends.
+/// Starts `browser.js`, and carries out its requests until it ends.
+///
+/// To change the cluster, the script prints a request such as `["kill","2"]`, and waits for a line in return.
+async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mut Cluster) {
+    let environment = Environment::browser();
     let mut command = environment.command();
     command.arg(in_repository("tests/cluster/console/browser.js"));
     command.args([scenario, &parameters.to_string()]).stdin(Stdio::piped());
@@ -93,6 +124,37 @@ async fn run_in_browser(scenario: &str, module: &str) {
 #[ignore = "soak"]
 async fn pages_show_and_change_the_cluster() {
     run_in_browser("pages", "kv").await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn pages_show_and_correct_the_application() {
+    let project = Project::of_template("counter");
+    project.set_module(include_str!("console/clinic.ts"));
+    let settings = Settings { module: project.build(), secure: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+
+    // The history of a row comes from the archive, and begins with its first snapshot.
+    let archive = cluster.folder().join("archive").display().to_string();
+    let backup = ["backup", "run", "--to", &archive, "--interval", "1s"];
+    let _backup = Process::spawn(&mut cluster.quorate_command(&backup));
+    let verify = ["backup", "verify", "--no-replay", "--from", &archive];
+    let has_snapshot = async || cluster.quorate(&verify).unwrap().status.success();
+    wait_until("the archive has a snapshot", has_snapshot).await;
+
+    let work = ["work", "reminders", "--jobs", "2", "--exec", WORKER_SCRIPT];
+    let _worker = Process::spawn(&mut cluster.quorate_command(&work));
+    let console = Console::start(Console::command(&cluster).args(["--from", &archive]));
+    let viewer = cluster.keys().join("viewer");
+    let viewer_console = Console::start(Console::command(&cluster).env("QUORATE_IDENTITY", viewer));
+    let parameters = json!({ "address": console.address, "viewerAddress": viewer_console.address });
+    run_script("application", &parameters, &mut cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn console_stays_in_contact_while_any_node_answers() {
+    run_in_browser("contact", "kv").await;
 }
 
 #[tokio::test]

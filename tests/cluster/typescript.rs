@@ -5,6 +5,7 @@
 
 mod changes;
 mod clusters;
+mod inspection;
 mod packages;
 pub(crate) mod project;
 mod relay;

@@ -54,6 +54,7 @@ async fn commands_work_through_a_follower_with_the_rights_of_the_operator() {
     // A viewer can only look. Neither a viewer nor a client gets a tunnel to the client port.
     succeeded(run("viewer", "cluster status"));
     assert_fails(&run("viewer", "limits set sessions-max=1"), &["not-allowed", "viewer may look"]);
+    assert_fails(&run("viewer", "data retry mails 1"), &["not-allowed", "viewer may look"]);
     assert_fails(&run("viewer", "query get key=a"), &["not-allowed", "HTTP"]);
     assert_fails(&run("billing", "query get key=a"), &["not-allowed", "HTTP"]);
 

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures::future::join;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::history::{Change, history};
+use quorate_backup::recent_changes::{ChangeSelection, recent_changes};
 use quorate_backup::{Cause, Delay, Error, Keys, Point, Replay, Scope, verify};
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
@@ -161,6 +162,36 @@ async fn every_entry_can_be_extracted_after_leader_changes_and_a_deployment() {
         backup.check(&cluster, index).await;
     }
     assert!(matches!(backup.extract(span.last + 1).await, Err(Error::Incomplete(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recent_changes_come_in_pages_and_say_how_far_back_they_go() {
+    let (cluster, backup) = start().await;
+    let mut indexes = Vec::new();
+    for _ in 0..3 {
+        indexes.push(call_and_copy(&cluster, &backup).await);
+    }
+    let reader = backup.reader().await;
+    let archive = reader.current().unwrap();
+    let all = ChangeSelection { key: b"aa".to_vec(), since_us: 0, before: None, limit: 2 };
+
+    let first = recent_changes(&archive, &backup, &all).await.unwrap();
+    let [newest, middle] = &first.changes[..] else { panic!("{first:?}") };
+    assert_eq!([newest.origin.index, middle.origin.index], [indexes[2], indexes[1]]);
+    assert_eq!(newest.previous, middle.value);
+    // The search begins with the archive, and not at the time that was asked for.
+    assert_eq!(*first.searched_us[0].start(), archive.newest().unwrap().from_us);
+    assert!(!first.has_earlier && !first.has_gap);
+
+    let older = ChangeSelection { before: first.next, ..all.clone() };
+    let second = recent_changes(&archive, &backup, &older).await.unwrap();
+    assert_eq!(second.changes[0].origin.index, indexes[0]);
+    assert_eq!(second.next, None);
+
+    let late = ChangeSelection { since_us: newest.origin.time_us, ..all };
+    let since_newest = recent_changes(&archive, &backup, &late).await.unwrap();
+    assert_eq!(since_newest.changes.len(), 1);
+    assert!(since_newest.has_earlier);
 }
 
 #[tokio::test(start_paused = true)]

@@ -385,6 +385,14 @@ impl Cluster {
         self.admin.get(self.node(id).admin, path).await
     }
 
+    /// Sends JSON to the admin API of a node. Returns the status code and the body.
+    ///
+    /// # Errors
+    /// Returns an error if the node does not answer.
+    pub async fn post_admin(&self, id: NodeId, path: &str, json: &str) -> Result<(u16, String)> {
+        self.admin.send(self.node(id).admin, "POST", path, json).await
+    }
+
     /// Sends a request to the HTTP API of a node, which exists only with [`Settings::http`]. Each line of
     /// `headers` ends with `\r\n`. Returns the status code and the body.
     ///

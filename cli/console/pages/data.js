@@ -1,153 +1,210 @@
-// The page that shows the stored data. Each read leaves a line in the audit log, so only the user starts one.
+// The page that shows the stored data: a menu of the collections, and the rows of the chosen one.
+//
+// `data-filter.js` selects the rows, `data-rows.js` lists them, and `data-row.js` shows one of them. The page reads
+// only when the user asks for it, so a refresh never disturbs the user's input.
 
 /** @import { Cluster } from "../cluster.js" */
-/** @import { Collections, DataSource, Entries, Entry } from "../types.js" */
-import { button, showDialog, showError } from "../actions.js";
-import { getFromNode, hasCode } from "../api.js";
-import { create, heading, notice, panel, placeholder, searchField, soft, table } from "../elements.js";
-import { bytes, count, indented, timeOfDay } from "../format.js";
-import { update } from "../update.js";
+/** @import { Catalog, Collection } from "../types.js" */
+import { button, needsLeader } from "../actions.js";
+import { create, detail, heading, notice, panel, placeholder, prose, soft } from "../elements.js";
+import { count, plural } from "../format.js";
+import { Pager } from "../pager.js";
+import { readCatalog, readOnce, SourceView, showCatalogError } from "../stored.js";
+import { addRow, canStoreRows } from "./data-edit.js";
+import { createFilter } from "./data-filter.js";
+import { showRow } from "./data-row.js";
+import { collectionTitle, rowListing } from "./data-rows.js";
+
+/** Explains why the page shows less than it could, for the values of `Catalog.described` that need it. */
+const LIMITATIONS = new Map([
+  ["partly", "The module's library is too old to describe its indexes. Run `quorate module update-sdk`."],
+  ["no", "The module does not describe its collections, so this page shows only keys and values."],
+  ["old-node", "This node is too old to describe the collections, so this page shows only keys and values."],
+]);
+
+/** @param {Collection} collection */
+const isTable = ({ kind }) => kind === "map";
 
 /**
- * Reads from the leader. Without one, it reads the newest data that is left, and the answer says so.
- * @param {Cluster} cluster
- * @param {string} path
- * @param {Record<string, string | undefined>} parameters
+ * Returns the collection with which the page opens: if possible a table that has rows, columns and indexes.
+ * @param {Collection[]} collections
  */
-async function read(cluster, path, parameters = {}) {
-  const all = Object.entries({ ...parameters, stale: cluster.leader ? undefined : "true" });
-  const query = all.flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  );
-  return getFromNode(cluster.readerId(), `${path}?${query.join("&")}`).catch((error) => {
-    throw hasCode(error, "not-found") ? new Error("this node is too old to show its data") : error;
-  });
+function mostInteresting(collections) {
+  const filled = collections.filter(({ keys }) => keys > 0);
+  const tables = filled.filter(isTable);
+  const withColumns = tables.filter(({ columns }) => columns.length > 0);
+  const withIndexes = withColumns.filter(({ indexes }) => indexes.length > 0);
+  return [...withIndexes, ...withColumns, ...tables, ...collections.filter(isTable), ...collections].at(0);
 }
 
-/** @param {Entry} entry */
-const valueText = ({ format, value }) => (format === "hex" ? `0x${value}` : value);
-
-/** @param {string} name */
-const collectionTitle = (name) => (name === "-" ? "(no collection)" : name);
+/** Returns the name in an address that ends with `#data/NAME`, or null. */
+function nameInAddress() {
+  const encoded = location.hash.split("/").at(1);
+  return new URLSearchParams(`name=${encoded ?? ""}`).get("name") || null;
+}
 
 /**
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */
 export function openData(main, cluster) {
-  const [output, source, list, footer] = [
-    create("div"),
-    soft(),
-    panel(),
-    create("div", { class: "buttons" }),
-  ];
-  const menu = create("div", { class: "panel menu", role: "group", "aria-label": "Collections" });
-  const prefix = searchField("Keys that begin with", () => {});
-  /** @type {Collections | null} */
-  let overview = null;
-  /** @type {string | undefined} */
-  let collection;
-  /** @type {(string | undefined)[]} The `after` of each page up to the one that is shown. */
-  let trail = [undefined];
-  let [reads, isOpened] = [0, false];
+  const page = new DataPage(main, cluster);
+  return readOnce(cluster, () => page.reload());
+}
 
-  /** @param {DataSource} answer */
-  const showSource = ({ "node-id": node, index, stale }) => {
-    update(source, `from node ${node} at log entry ${count(index)}, read at ${timeOfDay(Date.now())}`);
-    const text = `No leader has confirmed this data. It is what node ${node} has, and may be out of date.`;
-    update(output, stale && notice("warning", text));
-  };
-  const drawMenu = () => {
-    const items = (overview?.collections ?? []).map(({ name, keys, more }) => {
-      const open = () => {
-        [collection, prefix.value] = [name, ""];
-        return showPage([undefined]);
+class DataPage {
+  #cluster;
+  #source = new SourceView();
+  /** Shows errors, and the result of the last correction. */
+  #output = create("div", { "aria-live": "polite" });
+  #menu = create("div", { class: "panel menu", role: "group", "aria-label": "Collections" });
+  #title = create("div", { class: "heading title" });
+  #content = create("div");
+  #pager = new Pager();
+  /** @type {Catalog | null} */
+  #catalog = null;
+  /** @type {Collection | undefined} The collection that is shown. */
+  #chosen;
+
+  /**
+   * @param {HTMLElement} main
+   * @param {Cluster} cluster
+   */
+  constructor(main, cluster) {
+    this.#cluster = cluster;
+    const refresh = () => {
+      this.#output.replaceChildren();
+      return this.reload();
+    };
+    main.append(
+      heading("Data", this.#source.remark, button("Refresh", this.#output, refresh)),
+      this.#source.warning,
+      this.#output,
+      create("div", { class: "browser" }, this.#menu, this.#content),
+    );
+  }
+
+  /** Reads the catalog and the rows again. The filter and the page stay, unless the collection's type has changed. */
+  async reload() {
+    try {
+      this.#catalog = await readCatalog(this.#cluster);
+    } catch (error) {
+      return showCatalogError(this.#output, error);
+    }
+    this.#source.show(this.#catalog);
+    const collections = this.#collections();
+    const name = this.#chosen?.name ?? nameInAddress();
+    const collection = collections.find((other) => other.name === name) ?? mostInteresting(collections);
+    if (!collection) {
+      this.#chosen = undefined;
+      this.#menu.replaceChildren();
+      return this.#content.replaceChildren(panel(placeholder("The module has stored nothing.")));
+    }
+    if (!this.#chosen || !isSameExceptForCount(this.#chosen, collection)) return this.#open(collection);
+    this.#choose(collection);
+    await this.#pager.reload();
+  }
+
+  /** Jobs have a page of their own. */
+  #collections() {
+    return this.#catalog?.collections.filter(({ kind }) => kind !== "jobs") ?? [];
+  }
+
+  /**
+   * Shows the first rows of a collection, with an empty filter.
+   * @param {Collection} collection
+   */
+  #open(collection) {
+    this.#choose(collection);
+    /** @param {string} key */
+    const openRow = (key) =>
+      showRow(this.#cluster, collection, key, (result) => this.#finishCorrection(result));
+    const showRows = () =>
+      this.#pager.show(rowListing(this.#cluster, collection, filter.read(), this.#source, openRow));
+    const filter = createFilter(collection, showRows);
+    const limitation = LIMITATIONS.get(this.#catalog?.described ?? "");
+    const remark = limitation ? create("p", { class: "soft" }, prose(limitation)) : "";
+    this.#content.replaceChildren(this.#title, filter.element, this.#pager.element, remark);
+    return showRows();
+  }
+
+  /**
+   * Draws the menu and the title for a collection.
+   * @param {Collection} collection
+   */
+  #choose(collection) {
+    this.#chosen = collection;
+    const collections = this.#collections();
+    const tables = collections.filter(isTable);
+    const others = collections.filter((other) => !isTable(other));
+    this.#menu.replaceChildren(
+      ...this.#menuGroup("Tables", tables),
+      ...this.#menuGroup(tables.length > 0 ? "Other collections" : "Collections", others),
+      this.#catalog?.complete ? "" : placeholder("There may be more collections."),
+    );
+
+    const add = async () => {
+      const result = await addRow(this.#cluster, collection);
+      if (result) await this.#finishCorrection(result);
+    };
+    const isFullItem = collection.kind === "item" && collection.keys > 0;
+    const canAdd = canStoreRows(collection) && !isFullItem;
+    this.#title.replaceChildren(
+      create("h3", {}, collectionTitle(collection.name)),
+      soft(describe(collection)),
+      canAdd ? needsLeader(this.#cluster, button("Add a row", this.#output, add)) : "",
+    );
+  }
+
+  /**
+   * @param {string} title
+   * @param {Collection[]} collections
+   */
+  #menuGroup(title, collections) {
+    const items = collections.map((collection) => {
+      const open = async () => {
+        this.#output.replaceChildren();
+        history.replaceState(null, "", `#data/${encodeURIComponent(collection.name)}`);
+        await this.#open(collection);
       };
-      const item = button(collectionTitle(name), output, open, {
-        "aria-pressed": String(name === collection),
+      const isChosen = collection.name === this.#chosen?.name;
+      const item = button(collectionTitle(collection.name), this.#output, open, {
+        "aria-pressed": String(isChosen),
       });
-      item.append(" ", soft(`${count(keys)}${more ? "+" : ""}`));
+      item.append(" ", soft(`${count(collection.keys)}${collection.more ? "+" : ""}`));
       return item;
     });
-    update(menu, items, overview?.complete === false && placeholder("There may be more collections."));
-  };
-  /** @param {Entry} entry */
-  const openEntry = async ({ collection, key }) => {
-    /** @type {Entries} */
-    const { entries, index } = await read(cluster, "/v1/data/entries", { collection, key });
-    const [entry] = entries;
-    if (!entry) throw new Error(`the key ${key} does not exist any more`);
-    await showDialog(
-      `${collectionTitle(collection)} ${key}`,
-      { class: "large" },
-      create("p", { class: "soft" }, `${entry.format}, ${bytes(entry.bytes)}, at log entry ${count(index)}`),
-      panel(create("pre", {}, entry.format === "json" ? indented(entry.value) : valueText(entry))),
-      create("form", { method: "dialog", class: "buttons" }, create("button", {}, "Close")),
-    );
-  };
-  /** @param {(string | undefined)[]} pages */
-  const showPage = async (pages) => {
-    reads += 1;
-    const [number, begin] = [reads, prefix.value];
-    drawMenu();
-    // The entries of another collection must not stay under this name, if the read fails.
-    update(list);
-    update(footer);
-    if (collection === undefined) return update(list, placeholder("The module has stored nothing."));
-    /** @type {Entries} */
-    const page = await read(cluster, "/v1/data/entries", {
-      collection,
-      prefix: begin || undefined,
-      after: pages.at(-1),
-    });
-    if (number !== reads) return;
-    trail = pages;
-    showSource(page);
-    const view = table(
-      [
-        { title: "Key", value: ({ key }) => (key ? create("code", {}, key) : soft("none")), style: "name" },
-        {
-          title: "Value",
-          value: (entry) => create("code", {}, valueText(entry), entry.cut && "…"),
-          style: "wide",
-        },
-        { title: "Size", value: (entry) => bytes(entry.bytes), style: "number" },
-        { title: "", value: (entry) => button("Open", output, () => openEntry(entry)), style: "actions" },
-      ],
-      page.entries,
-      page.next === undefined ? "No key matches." : "No key matches so far. The next page may have some.",
-    );
-    update(list, view);
-    update(
-      footer,
-      trail.length > 1 && button("Previous page", output, () => showPage(trail.slice(0, -1))),
-      page.next !== undefined && button("Next page", output, () => showPage([...trail, page.next])),
-    );
-  };
-  const reload = async () => {
-    /** @type {Collections} */
-    const answer = await read(cluster, "/v1/data");
-    overview = answer;
-    showSource(answer);
-    if (!answer.collections.some(({ name }) => name === collection))
-      collection = answer.collections.at(0)?.name;
-    await showPage([undefined]);
-  };
-  const search = create(
-    "form",
-    { class: "buttons" },
-    prefix,
-    button("Read", output, reload, { type: "submit" }),
-  );
-  main.append(
-    heading("Data", source, search),
-    output,
-    create("div", { class: "browser" }, menu, create("div", {}, list, footer)),
-  );
-  return async () => {
-    if (isOpened) return;
-    cluster.readerId();
-    isOpened = true;
-    await reload().catch((error) => showError(output, error));
-  };
+    return items.length > 0 ? [detail(title), ...items] : [];
+  }
+
+  /** @param {string} result A sentence that says what was changed. */
+  async #finishCorrection(result) {
+    this.#output.replaceChildren(notice("good", result));
+    await this.reload();
+  }
+}
+
+/**
+ * @param {Collection} one
+ * @param {Collection} other
+ */
+function isSameExceptForCount(one, other) {
+  const noCount = { keys: 0, more: false };
+  return JSON.stringify({ ...one, ...noCount }) === JSON.stringify({ ...other, ...noCount });
+}
+
+/**
+ * Returns a line such as `120 rows · 2 indexes · read-only`.
+ * @param {Collection} collection
+ */
+function describe(collection) {
+  const { kind, keys, more, indexes, version, editable } = collection;
+  const parts = [
+    !isTable(collection) && kind !== "unknown" && kind,
+    `${more ? "more than " : ""}${plural(keys, "row")}`,
+    indexes.length > 0 && plural(indexes.length, "index", "indexes"),
+    version > 1 && `version ${version}`,
+    !editable && "read-only",
+  ];
+  return parts.filter(Boolean).join(" · ");
 }

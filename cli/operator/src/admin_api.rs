@@ -9,10 +9,11 @@ use hyper::Method;
 use quorate_admin_api::compat::VIEW_PATH;
 use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
-    CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, DataAt, Done,
-    Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt, Invitation, LimitChanges,
-    LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, OpenSeat, ServiceInfo,
-    SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+    CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
+    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
+    Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview,
+    NewMember, OpenSeat, ServiceInfo, SessionInfo, SessionPage, SnapshotInfo, Status,
+    UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_protocol::SessionId;
@@ -99,6 +100,11 @@ impl AdminClient {
     pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
+    }
+
+    /// Sends one attempt at a correction. [`Cluster::correct`](crate::Cluster::correct) has the retries.
+    pub(crate) async fn correct(&self, request: &CorrectionRequest) -> Result<Corrected> {
+        self.post("/v1/data/corrections", request).await
     }
 
     /// Gets the admitted and the revoked public keys.

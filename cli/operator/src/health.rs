@@ -2,7 +2,7 @@
 //!
 //! The verdict has two sources. Every node reports its own status (`nodes.rs`). The leader also lists the members
 //! (`members.rs`), because only the leader notices a node that runs but takes no part in the cluster. `report.rs`
-//! combines both, and `service_list.rs` compares the reports of several clusters.
+//! combines both, and `service_list.rs` compares the reports of several clusters. `watch.rs` repeats the check.
 
 mod backup;
 mod members;
@@ -10,6 +10,7 @@ mod nodes;
 mod report;
 mod service;
 mod service_list;
+mod watch;
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ pub use self::nodes::{NodeReport, NodeStatus, describe_module};
 pub use self::report::ClusterReport;
 use self::report::find_leader;
 pub use self::service_list::{ClusterHealth, ClusterSummary, ListedPartition, ServiceList};
+pub use self::watch::ClusterWatch;
 use crate::leader::LeaderClient;
 use crate::survey::Survey;
 use crate::{AdminClient, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};

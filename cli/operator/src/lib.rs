@@ -20,6 +20,7 @@ mod call_errors;
 mod cluster;
 mod compat;
 mod converter;
+mod corrections;
 mod credentials;
 pub mod deployment;
 mod description;

@@ -43,6 +43,7 @@ slugs! {
     ClientOutdated = "client-outdated",
     ClusterUnhealthy = "cluster-unhealthy",
     ConfigInvalid = "config-invalid",
+    CorrectionRefused = "correction-refused",
     DirectoryNotEmpty = "directory-not-empty",
     DoctorFailed = "doctor-failed",
     HashIncomplete = "hash-incomplete",
@@ -97,6 +98,7 @@ slugs! {
     ToolchainMissing = "toolchain-missing",
     NotAnError = "unknown-slug",
     Unreachable = "unreachable",
+    ValueChanged = "value-changed",
     WrongPlace = "wrong-place",
 }
 

@@ -14,6 +14,7 @@ mod metrics;
 mod moment;
 mod replay;
 mod restore;
+pub(crate) mod row_history;
 mod run;
 mod search;
 mod verify;

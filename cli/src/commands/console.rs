@@ -19,6 +19,8 @@ use tokio::net::TcpListener;
 
 use self::proxy::ClusterProxy;
 use self::server::ConsoleServer;
+use crate::commands::backup::location::ArchiveArgs;
+use crate::commands::backup::row_history::RowHistories;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
 use crate::online::online;
@@ -37,6 +39,8 @@ pub(crate) struct ConsoleArgs {
     /// Offer all clusters of the file of services in a menu
     #[arg(long)]
     all_services: bool,
+    #[command(flatten, next_help_heading = "Archive for the history of rows")]
+    archive: ArchiveArgs,
 }
 
 pub(crate) fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
@@ -84,7 +88,10 @@ async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
     print(&format!("console http://{address}/?key={secret}"))?;
     let mut signals = Signals::new()?;
 
-    let server = ConsoleServer { port: address.port(), secret, clusters };
+    let histories = RowHistories::new(&args.archive, options);
+    let server = ConsoleServer { port: address.port(), secret, clusters, histories };
+    let mut searches: FuturesUnordered<_> =
+        server.clusters.iter().map(ClusterProxy::find_members).collect();
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -93,6 +100,7 @@ async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
                 Err(error) => return Err(CliError::host(format!("accept a connection: {error}"))),
             },
             Some(()) = connections.next() => {}
+            Some(()) = searches.next() => {}
             _ = signals.next() => return Ok(Exit::OK),
         }
     }

@@ -1,5 +1,6 @@
 //! `quorate data` and its subcommands.
 
+mod correct;
 mod export;
 mod get;
 pub(crate) mod list;
@@ -22,6 +23,18 @@ pub(crate) enum DataCommand {
     /// Print all keys and values, as lines of JSON
     #[command(after_help = export::HELP)]
     Export(export::DataExportArgs),
+    /// Create or replace one row
+    #[command(after_help = correct::SET_HELP)]
+    Set(correct::DataSetArgs),
+    /// Change some fields of one row
+    #[command(after_help = correct::PATCH_HELP)]
+    Patch(correct::DataPatchArgs),
+    /// Delete one row
+    #[command(after_help = correct::DELETE_HELP)]
+    Delete(correct::DataDeleteArgs),
+    /// Try a failed job again
+    #[command(after_help = correct::RETRY_HELP)]
+    Retry(correct::DataRetryArgs),
 }
 
 pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
@@ -29,6 +42,10 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
         DataCommand::List(args) => online(list::run(args, options), options),
         DataCommand::Get(args) => online(get::run(args, options), options),
         DataCommand::Export(args) => online(export::run(args, options), options),
+        DataCommand::Set(args) => online(correct::set(args, options), options),
+        DataCommand::Patch(args) => online(correct::patch(args, options), options),
+        DataCommand::Delete(args) => online(correct::delete(args, options), options),
+        DataCommand::Retry(args) => online(correct::retry(args, options), options),
     }
 }
 

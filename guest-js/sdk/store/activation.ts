@@ -19,8 +19,17 @@ import { sessionAfter } from "./session-hooks.ts";
 /** The name of a table, the name of its index, and whether the index is unique. */
 const INDEX = t.tuple(t.string(), t.string(), t.boolean()).key;
 
-function encodeKept(table: string, { name, isUnique }: IndexDescription): Bytes {
-  return INDEX.encode([table, name, isUnique]);
+/** For an index with totals, a zero byte and their kind follow the name of the table. */
+function encodeKept(table: string, { name, isUnique, totals }: IndexDescription): Bytes {
+  return INDEX.encode([totals ? `${table}\0${totals.label}` : table, name, isUnique]);
+}
+
+/**
+ * Follows the indexes in a description, and says that the module can take over an index that had totals. The libraries
+ * up to 0.1.3 cannot, because they refuse entries with values.
+ */
+function encodeKnowsTotals(): Bytes {
+  return INDEX.encode(["", "", false]);
 }
 
 /** Describes a staged index that is still being filled. The empty table name keeps it apart from the kept indexes. */
@@ -34,7 +43,7 @@ export function describeIndexes(): Bytes {
     const { kept = [], filling = [] } = collection.describeIndexes?.() ?? {};
     return [...kept.map((index) => encodeKept(collection.name, index)), ...filling.map(encodeFilling)];
   });
-  return descriptions.join("");
+  return descriptions.length === 0 ? "" : descriptions.join("") + encodeKnowsTotals();
 }
 
 /** Tells operators what the tables do in the background. */
@@ -46,13 +55,17 @@ export function describeBackgroundWork(): Bytes {
 /** Reads the result of the previous module's `describeIndexes`. */
 function readDescription(description: Bytes): PreviousIndexes {
   const listed = new Set<Bytes>();
+  const names = new Set<string>();
   const reader = { bytes: description, at: 0 };
   for (let index = INDEX.decode(reader); index !== BAD; index = INDEX.decode(reader)) {
+    const [, name] = index;
     listed.add(INDEX.encode(index));
+    names.add(name);
   }
   return {
     kept: (table, index) => listed.has(encodeKept(table, index)),
     isFilling: (index) => listed.has(encodeFilling(index)),
+    preventsTotals: ({ name }) => names.has(name) && !listed.has(encodeKnowsTotals()),
   };
 }
 

@@ -25,6 +25,11 @@ export class Budget {
     this.bytes -= ENTRY_BYTES + bytes;
   }
 
+  /** Counts the fixed cost of several entries. */
+  spendEntries(count: number): void {
+    this.bytes -= count * ENTRY_BYTES;
+  }
+
   /** Counts bytes without the fixed cost of an entry. */
   spendExactly(bytes: number): void {
     this.bytes -= bytes;

@@ -11,6 +11,7 @@ import { NOTES } from "./duplicates.ts";
 import { after } from "./store.ts";
 import { rowText } from "./stored.ts";
 import { RECORDS } from "./table-record.ts";
+import { TOTALS } from "./totals.ts";
 
 const ENTRIES_MAX = 1000;
 /** The name of an unknown collection is cut to this length. */
@@ -63,5 +64,5 @@ function ownersByName(): Map<string, Collection> {
 }
 
 function belongsToLibrary(key: Bytes): boolean {
-  return isLibraryKey(key) || key.startsWith(RECORDS) || key.startsWith(NOTES);
+  return isLibraryKey(key) || [RECORDS, NOTES, TOTALS].some((prefix) => key.startsWith(prefix));
 }

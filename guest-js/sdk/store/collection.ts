@@ -29,6 +29,8 @@ export interface FiredTimer {
 export interface IndexDescription {
   readonly name: string;
   readonly isUnique: boolean;
+  /** The kind of its totals, if it has any. */
+  readonly totals?: { readonly label: string } | undefined;
 }
 
 /** The indexes of the replaced module. It has none if a migration has changed the data. */
@@ -37,6 +39,8 @@ export interface PreviousIndexes {
   kept(table: string, index: IndexDescription): boolean;
   /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
+  /** Returns true if the replaced module has an index with this name, and could not take it back with totals. */
+  preventsTotals(index: IndexDescription): boolean;
 }
 
 /** A collection as the library sees it, at deployments, timers and sessions. */

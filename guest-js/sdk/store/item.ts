@@ -5,6 +5,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { nothing } from "../types/scalars.ts";
 import type { AnyType } from "../types/type.ts";
 import { declareCollection, keysOf, type Values, valuesOf } from "./collection.ts";
+import { declareEditable, type EditOptions } from "./editable.ts";
 import { convert, rename } from "./migration.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
@@ -60,6 +61,12 @@ export class Item<V> {
 }
 
 /** Declares a single stored value. */
-export function item<V>(name: string, type: AnyType<V>): Item<V> {
-  return new Item(name, type);
+export function item<V>(name: string, type: AnyType<V>, options?: EditOptions): Item<V> {
+  const declared = new Item(name, type);
+  const rows = {
+    set: (cx: Context, _key: unknown, value: V) => declared.set(cx, value),
+    delete: (cx: Context) => declared.delete(cx),
+  };
+  declareEditable({ name, options, rows });
+  return declared;
 }

@@ -10,6 +10,7 @@ import type { AnyType, Type } from "../types/type.ts";
 import { visit } from "./budget.ts";
 import { declareCollection, valuesOf } from "./collection.ts";
 import { type Entry, KEYS_ONLY } from "./cursor.ts";
+import { declareEditable, type EditOptions } from "./editable.ts";
 import { type Job, type JobTotals, jobType } from "./job.ts";
 import { idOf, type JobRecords } from "./job-records.ts";
 import type { JobScheduler } from "./job-scheduler.ts";
@@ -33,12 +34,13 @@ export abstract class JobList<J> {
   private readonly records: JobRecords<J>;
   private readonly limits: JobLimits;
 
-  constructor(type: Type<Job<J>>, scheduler: JobScheduler<J>, limits: JobLimits) {
+  constructor(type: Type<Job<J>>, scheduler: JobScheduler<J>, options: JobLimits & EditOptions) {
     this.type = type;
     this.scheduler = scheduler;
     this.records = scheduler.records;
-    this.limits = limits;
+    this.limits = options;
     declareCollection(scheduler);
+    declareEditable({ name: scheduler.name, options, jobs: scheduler });
     // The keys of the jobs themselves continue with the byte 0 (job-records.ts).
     declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type });
   }

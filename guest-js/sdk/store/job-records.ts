@@ -160,6 +160,11 @@ export class JobRecords<J> {
     if (listed) remove(listed);
   }
 
+  /** Removes a job from the list of the failed ones. The caller stores it in a new state. */
+  unlistFailed(id: bigint): void {
+    remove(this.prefix + FAILED + idKey(id));
+  }
+
   /** Deletes the oldest failed job, if there are more than `max`. */
   limitFailed(max: number): void {
     const totals = this.totals();

@@ -79,6 +79,18 @@ export abstract class JobScheduler<J> implements Collection {
     else this.records.save(job, "waiting");
   }
 
+  /** For an operator: gives a failed job one more attempt. The job keeps its id and its idempotency key. */
+  retryFailed(cx: Context, id: bigint): void {
+    const job = this.records.job(id);
+    if (!job) throw new Refusal(Refusal.NO_ROW, `${this.name} has no job ${id}`);
+    if (job.state !== "failed") {
+      throw new Refusal(Refusal.VALUE_CHANGED, `job ${id} has not failed, or is being tried again already`);
+    }
+    this.records.unlistFailed(id);
+    job.attemptsLeft = 1;
+    this.assignOrWait(cx, job);
+  }
+
   /** Begins the attempt at a job that was offered to its worker. */
   confirm(job: Job<J>): void {
     this.updateWorker(fromUuid(job.worker as string), (worker) => {

@@ -9,6 +9,7 @@ import { Refusal } from "../errors.ts";
 import type { NoResult } from "../functions.ts";
 import { type RequestOptions, type Requests, requests } from "../requests.ts";
 import type { AnyType } from "../types/type.ts";
+import type { EditOptions } from "./editable.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
 import { JobRecords, type Worker } from "./job-records.ts";
@@ -21,7 +22,7 @@ export interface JobSettings extends JobLimits {
   capability: string;
 }
 
-export interface JobsOptions<J> extends JobSettings, RequestOptions {
+export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions {
   /** Runs in the operation in which the last attempt fails. After an exception, the attempt has not ended. */
   onFailed?: FailureHandler<J>;
 }

@@ -7,6 +7,7 @@ import { BAD } from "../types/mismatch.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
+import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
 import { forgetVersions } from "./migration.ts";
 import { changedFields, type Patch } from "./patch.ts";
@@ -127,6 +128,13 @@ class DeclaredMap<K, V> extends StoredMap<K, V> {
 }
 
 /** Declares an ordered map of keys to values. */
-export function map<K, V>(name: string, key: KeyType<K>, value: AnyType<V>): StoredMap<K, V> {
-  return new DeclaredMap(name, key, value);
+export function map<K, V>(
+  name: string,
+  key: KeyType<K>,
+  value: AnyType<V>,
+  options?: EditOptions,
+): StoredMap<K, V> {
+  const rows = new DeclaredMap(name, key, value);
+  declareEditable({ name, options, rows });
+  return rows;
 }

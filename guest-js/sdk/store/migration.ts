@@ -14,6 +14,7 @@ import { phase } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { prefixOf } from "./collection.ts";
+import { deleteWithTotals } from "./leftovers.ts";
 import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
 import { deleteRecord, requireOneVersion } from "./table-record.ts";
 
@@ -117,7 +118,7 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
-  const removeAll: Pass = (from, budget) => visit(prefixOf(name), from, budget, remove);
+  const removeAll: Pass = (from, budget) => deleteWithTotals(name, from, budget);
   convert(name, [removeAll, forgetVersions(name)]);
 }
 

@@ -19,6 +19,8 @@ const PAGE_BYTES = 256 << 10;
 /** The limits for the entries that the filter of one page skips. They keep the operation within its fuel limit. */
 const SKIPPED_MAX = 10_000;
 const SKIPPED_BYTES_MAX = 4 << 20;
+/** Recognising a repeat computes all fields of its row. So its size counts this many times, which limits the fuel of a page. */
+const REPEAT_WEIGHT = 8;
 /** Maximum number of entries in the first scan of `take` or `page`. */
 const FIRST_BATCH_MAX = 64;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
@@ -52,6 +54,8 @@ export interface Span {
   readonly end: Bytes;
   /** Only with the bound `eq`: the length of its stored key. In the entry of an index, the row's key begins here. */
   readonly keyEnd?: number | undefined;
+  /** Only for `indexEach`: returns true for a *repeat*, an entry whose row belongs at another position of the span. */
+  readonly isRepeat?: (entry: Bytes, rowValue: Bytes) => boolean;
 }
 
 /**
@@ -168,7 +172,7 @@ export class Range<T> implements Iterable<T> {
    * Returns the items after the cursor `previous`, which is `next` of the previous page. A page has `limit`
    * items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there is more.
    *
-   * `next` is the key of the last item. A client can read it, so it is never that of an item that `filter` skips.
+   * `next` is the key of the last item or repeat. A client can read it, so it is never that of a row that `filter` skips.
    *
    * `until` is for a live query that reads a page again: pass the `next` that the page had before, to fix its end.
    * The page may then grow to twice its limit, and `next` is `until`. A page that has grown further returns its first
@@ -182,12 +186,19 @@ export class Range<T> implements Iterable<T> {
     const items: T[] = [];
     const seen = this.newSeenSet();
     const keys: Bytes[] = [];
+    // The key of the last repeat, unless an item has followed it.
+    let lastRepeat: Bytes | undefined;
     // Returns the page when entries are left. A page with a fixed end has then outgrown its limit, and is halved.
     const endEarly = () => {
-      if (until) items.length = Math.ceil(items.length / 2);
-      const lastKey = keys[items.length - 1] as Bytes;
+      if (until && items.length > 1) {
+        items.length = Math.ceil(items.length / 2);
+        lastRepeat = undefined;
+      }
+      const lastKey = lastRepeat ?? keys[items.length - 1];
+      if (lastKey === undefined) throw skipsTooMany(prefix);
       return { items, next: toHex(lastKey.slice(prefix.length)) };
     };
+    const { isRepeat } = this.span;
     let bytes = 0;
     let skipped = 0;
     let skippedBytes = 0;
@@ -196,22 +207,26 @@ export class Range<T> implements Iterable<T> {
       // A full page gets a cursor only if another item follows. Without a filter, this entry is such an item: `decode`
       // is then undefined, and the page ends. With a filter, the loop goes on until an entry passes it.
       const decode = isFull ? this.lastFilter : this.decode;
-      if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) {
-        // Without an item, there is no key for the cursor.
-        if (items.length === 0) throw skipsTooMany(prefix);
-        return endEarly();
-      }
+      if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-      const item = seen && !isNew(seen, row[0]) ? SKIPPED : decode(row[0], row[1]);
+      const repeats = isRepeat?.(entry[0], row[1]);
+      let item: unknown;
+      // A repeat can become the cursor, so it must pass the filter too.
+      if (repeats) item = this.lastFilter?.(row[0], row[1]);
+      else item = seen && !isNew(seen, row[0]) ? SKIPPED : decode(row[0], row[1]);
       const size = entry[0].length + row[1].length;
       if (item === SKIPPED) {
         skipped++;
         skippedBytes += size;
       } else if (isFull) {
         return endEarly();
+      } else if (repeats) {
+        lastRepeat = entry[0];
+        bytes += REPEAT_WEIGHT * size;
       } else {
         items.push(item as T);
         keys.push(entry[0]);
+        lastRepeat = undefined;
         bytes += size;
       }
     }
@@ -248,6 +263,7 @@ export class Range<T> implements Iterable<T> {
 
   private itemOf(entry: Entry, seen: Set<Bytes> | undefined): T | typeof SKIPPED {
     const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+    if (this.span.isRepeat?.(entry[0], row[1])) return SKIPPED;
     return seen && !isNew(seen, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
   }
 

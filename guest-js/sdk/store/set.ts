@@ -4,6 +4,7 @@ import type { Context } from "../context.ts";
 import { host } from "../runtime.ts";
 import type { KeyType } from "../types/type.ts";
 import { checkEmpty, declareCollection } from "./collection.ts";
+import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
@@ -40,6 +41,12 @@ export class StoredSet<K> extends Keyed<K> {
 }
 
 /** Declares an ordered set of keys. */
-export function set<K>(name: string, key: KeyType<K>): StoredSet<K> {
-  return new StoredSet(name, key);
+export function set<K>(name: string, key: KeyType<K>, options?: EditOptions): StoredSet<K> {
+  const declared = new StoredSet(name, key);
+  const rows = {
+    set: (cx: Context, member: K) => declared.add(cx, member),
+    delete: (cx: Context, member: K) => declared.delete(cx, member),
+  };
+  declareEditable({ name, options, rows });
+  return declared;
 }

@@ -3,6 +3,7 @@
 //
 // The host asks both modules for their collections and types (`describeTypes`). It lets them decode and encode stored
 // values, and compares the results (`rewriteValues`). To name a row in a message, it asks for its key (`showKey`).
+// The admin API also uses the first answer, to show the collections to operators.
 
 import { percentEncoded } from "../bytes.ts";
 import { refusalOf } from "../errors.ts";
@@ -11,6 +12,7 @@ import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "./collection.ts";
+import { allowsEdits } from "./editable.ts";
 import type { RowVersions } from "./row-versions.ts";
 import { keyFields, storedType } from "./stored-type.ts";
 
@@ -20,7 +22,10 @@ export interface Stored {
   kind: "map" | "set" | "item" | "sequence" | "jobs" | "outbox" | "index" | "timers";
   /** The bytes between the name and the key of a row, if the collection also has other entries, as jobs do. */
   rows?: number[];
+  /** For an index, this is the type of its field. */
   key: KeyType<unknown>;
+  /** Only an index has this. */
+  index?: { table: string; unique: boolean; staged: boolean };
   value?: AnyType;
   /** Only for a table whose rows have a later version than 1. */
   versions?: RowVersions<unknown>;
@@ -45,10 +50,14 @@ export function declareVersions(table: string, versions: RowVersions<unknown>): 
  * current one only by upgrades of rows. `dropped` is the option of `defineModule`.
  */
 export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
-  const collections = registry.stored.map(({ name, kind, rows = [], value, versions }) => ({
+  const collections = registry.stored.map(({ name, kind, rows = [], key, index, value, versions }) => ({
     name,
     kind,
     rows,
+    key: keyFields(key),
+    index,
+    // Timers can have the name of a collection.
+    edits: kind !== "timers" && allowsEdits(name),
     codec: value ? "json" : "raw",
     value: value ? storedType(value) : "bytes",
     version: versions?.newest,

@@ -10,6 +10,8 @@
 // 2. Count the rows, so that operators can see the progress.
 // 3. Upgrade each row, and add its entries to those indexes.
 //
+// Before the first stage, the work clears what earlier totals have left behind (leftovers.ts).
+//
 // A stage visits only the keys that existed when it began, because commands write all later ones correctly. Only the
 // end of the last stage marks the work as done, in the table's record (table-record.ts).
 
@@ -19,6 +21,7 @@ import { BACKGROUND_BYTES, Budget } from "./budget.ts";
 import type { Keys, PreviousIndexes } from "./collection.ts";
 import { DESCENDING, KEYS_ONLY } from "./cursor.ts";
 import { NOTES, updateNote } from "./duplicates.ts";
+import { beginClearing, continueClearing } from "./leftovers.ts";
 import { type RowVersions, versionOf, withVersion } from "./row-versions.ts";
 import { after, past, put, setTimer } from "./store.ts";
 import { keyText } from "./stored.ts";
@@ -102,6 +105,7 @@ export class TableBackground<K, V> {
     const unfilled = this.#table.indexes.filter((index) => index.isStaged && !previous.kept(name, index));
     const record = { oldest, newest, filling: unfilled.map((index) => index.name), done: 0, total: 0 };
     writeRecord(name, record);
+    unfilled.forEach(beginClearing);
     if (hasWork(record)) this.#continueLater({ stage: 0, next: "", end: "" });
     return hasWork(record);
   }
@@ -124,6 +128,11 @@ export class TableBackground<K, V> {
     if (!record || !hasWork(record)) return false;
     const budget = new Budget(BACKGROUND_BYTES);
     const step: Step = { budget, position: decodePosition(payload), rowsLeft: this.rowsPerStep };
+    const isCleared = this.#fillingIndexes(record).every((index) => continueClearing(index.name, budget));
+    if (!isCleared) {
+      this.#continueLater(step.position);
+      return false;
+    }
     const stagesLeft = this.#stages(record, budget).slice(step.position.stage);
     for (const stage of stagesLeft) {
       if (!runStage(stage, step)) {
@@ -137,11 +146,13 @@ export class TableBackground<K, V> {
     return true;
   }
 
+  #fillingIndexes(record: TableRecord): StoredIndex<unknown, K, V>[] {
+    return this.#table.indexes.filter(({ name, isStaged }) => isStaged && record.filling.includes(name));
+  }
+
   /** Returns the stages in the order of this file's header. They update the progress in `record`. */
   #stages(record: TableRecord, budget: Budget): Stage[] {
-    const filling = this.#table.indexes.filter(
-      ({ name, isStaged }) => isStaged && record.filling.includes(name),
-    );
+    const filling = this.#fillingIndexes(record);
     // Another version may have left entries and notes under the name of an index.
     const cleanups = filling.flatMap((index): Stage[] => [
       {
@@ -153,7 +164,7 @@ export class TableBackground<K, V> {
     const { prefix } = this.#keys;
     const countAndUpdate = (key: Bytes, value: Bytes) => {
       record.done++;
-      this.#updateRow(key, value, record, filling);
+      this.#updateRow(key, value, record, filling, budget);
     };
     const counting: Stage = { prefix, counts: true, visit: () => record.total++ };
     const updating: Stage = { prefix, visit: countAndUpdate };
@@ -164,7 +175,13 @@ export class TableBackground<K, V> {
    * Upgrades a row, and adds its entries to the indexes in `filling`. An exception keeps the work at this row, and the
    * cluster repeats the step until someone corrects the cause.
    */
-  #updateRow(key: Bytes, value: Bytes, record: TableRecord, filling: StoredIndex<unknown, K, V>[]): void {
+  #updateRow(
+    key: Bytes,
+    value: Bytes,
+    record: TableRecord,
+    filling: StoredIndex<unknown, K, V>[],
+    budget: Budget,
+  ): void {
     const isOld = isConverting(record) && versionOf(value) !== record.newest;
     if (!isOld && filling.length === 0) return;
     let row: V | undefined;
@@ -177,8 +194,11 @@ export class TableBackground<K, V> {
       throw new Refusal(error.code, `${error.message}, at the key ${keyText(this.#keys, key)}`);
     }
     if (row === undefined) return;
-    for (const [index, entry] of this.#table.entriesOfRow(key, row)) {
-      if (filling.includes(index)) this.#table.fill(index, entry, key);
+    for (const inIndex of this.#table.entriesOfRow(key, row)) {
+      if (!filling.includes(inIndex.index)) continue;
+      // The cost of a row includes one entry.
+      budget.spendEntries(inIndex.entries.length - 1);
+      this.#table.fill(inIndex, key, budget);
     }
   }
 

@@ -1,5 +1,9 @@
 // An index of a table. The author's function computes a *field* from each row. The index has an *entry* for the row:
-// a stored key that consists of the index's name, the field and the row's key. Entries have no values.
+// a stored key that consists of the index's name, the field and the row's key. An entry has a value only if the index
+// has *totals*, which count its entries and sum their *amounts* (totals.ts).
+//
+// With `indexEach`, a row has several fields, and so can have several entries in one range. It is returned at the
+// smallest of them, and the others are *repeats*, which are skipped.
 
 import { type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
@@ -9,10 +13,27 @@ import type { Shape } from "../types/shape.ts";
 import type { KeyType } from "../types/type.ts";
 import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
-import { noteKey } from "./duplicates.ts";
+import { noteKey, updateNote } from "./duplicates.ts";
+import { storedTotalsOf, type TotalsOption } from "./index-totals.ts";
 import { type Bounds, Range, type Span, spanOf } from "./range.ts";
+import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
+import { type Integer, isAmount, type StoredTotals, valueOfEntry } from "./totals.ts";
 
 const { callPure, toKeyAs } = host;
+const { isSafeInteger } = Number;
+
+/** Maximum number of distinct fields that a row has in one index. */
+const FIELDS_MAX = 256;
+/** An entry of up to this length is far from the limit of keys, and so are its totals. */
+const SHORT_ENTRY_BYTES = 512;
+
+/** The options of an index, with their defaults filled in. */
+export interface IndexKind<V> {
+  isUnique: boolean;
+  isStaged: boolean;
+  isEach: boolean;
+  totals: TotalsOption<V> | undefined;
+}
 
 /** An index as its table sees it. `F` is the field, `K` the key of a row, and `V` the row. */
 export class StoredIndex<F, K, V> {
@@ -21,20 +42,29 @@ export class StoredIndex<F, K, V> {
   readonly isUnique: boolean;
   /** A staged index is filled in the background, and cannot be read yet (table-background.ts). */
   readonly isStaged: boolean;
+  /** True if a row can have several entries. */
+  readonly isEach: boolean;
+  readonly totals: StoredTotals | undefined;
+  /** True if the index is not staged, and has neither several entries for a row nor totals. */
+  readonly isPlain: boolean;
   /** Encodes a field, as the start of an entry. */
   readonly fields: Keys<F>;
   private readonly shape: Shape;
   /** The author's function. A row for which it returns nothing has no entry. */
-  private readonly field: (row: V) => F | null | undefined;
+  private readonly field: (row: V) => unknown;
+  /** The author's function for the amount, if the index has a sum. */
+  private readonly amount: ((row: V) => Integer) | undefined;
   /** The message for a function that uses more than its row. */
   private readonly impurity: string;
   private readonly rowKeys: Keys<K>;
+  /** The prefix of an entry is longer than that of a row by this number of bytes, which may be negative. */
+  private readonly extraPrefixBytes: number;
 
   constructor(
     name: string,
     type: KeyType<F>,
     field: StoredIndex<F, K, V>["field"],
-    { isUnique, isStaged }: { isUnique: boolean; isStaged: boolean },
+    { isUnique, isStaged, isEach, totals }: IndexKind<V>,
     rowKeys: Keys<K>,
   ) {
     this.name = name;
@@ -42,19 +72,107 @@ export class StoredIndex<F, K, V> {
     this.prefix = this.fields.prefix;
     this.isUnique = isUnique;
     this.isStaged = isStaged;
+    this.isEach = isEach;
+    this.totals = totals === undefined ? undefined : storedTotalsOf(name, totals);
+    this.isPlain = !isStaged && !isEach && totals === undefined;
+    this.amount = totals === true ? undefined : totals?.sum;
     this.shape = type.shape;
     this.field = field;
     this.impurity = `the function of the index ${name} may use only its row: no time, random numbers or other data`;
     this.rowKeys = rowKeys;
+    this.extraPrefixBytes = this.prefix.length - rowKeys.prefix.length;
   }
 
-  /** Returns the entry for the row with this stored key, if the row belongs in the index. */
+  /** Returns the entry for the row with this stored key, if the row belongs in the index. Not for `indexEach`. */
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
     const field = callPure(this.field, row, this.impurity);
     if (field === undefined || field === null) return undefined;
     const start =
       toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(synchronous(field));
     return start + rowKey.slice(this.rowKeys.prefix.length);
+  }
+
+  /** Returns all entries for the row with this stored key. They are sorted and distinct. */
+  entriesOf(rowKey: Bytes, row: V): Bytes[] {
+    if (!this.isEach) {
+      const entry = this.entryOf(rowKey, row);
+      return entry === undefined ? [] : [entry];
+    }
+    const fields = synchronous(callPure(this.field, row, this.impurity)) ?? [];
+    if (!Array.isArray(fields))
+      throw new TypeError(`the function of the index ${this.name} must return an array`);
+    const end = rowKey.slice(this.rowKeys.prefix.length);
+    const entries = new Set<Bytes>();
+    for (const field of fields) {
+      const start = toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(field);
+      entries.add(start + end);
+    }
+    return [...entries].sort();
+  }
+
+  /** Returns the amount of a row, which `checkEntry` has yet to check. It is 0 if the index has no sum. */
+  amountOf(row: V): Integer {
+    return this.amount ? callPure(this.amount, row, this.impurity) : 0;
+  }
+
+  /** Returns true if the row of an entry has a smaller entry, in a range that begins at `start`. */
+  isRepeat(entry: Bytes, start: Bytes, row: V): boolean {
+    if (!this.isEach) return false;
+    const entries = this.entriesOf(this.rowKeyOf(entry) as Bytes, row);
+    return entries.some((other) => start <= other && other < entry);
+  }
+
+  /** Throws if one row cannot have this many entries. */
+  checkCount(count: number): void {
+    if (count <= FIELDS_MAX) return;
+    const message = `a row has ${count} fields in ${this.name}, at most ${FIELDS_MAX} are stored`;
+    throw new Refusal(Refusal.VALUE_TOO_LARGE, message);
+  }
+
+  /** Throws if the index cannot take this entry. */
+  checkEntry(entry: Bytes, rowKey: Bytes, amount: Integer): void {
+    // `checkKey` throws. Testing the length here saves a call for all other entries.
+    if (entry.length > KEY_BYTES_MAX) checkKey(entry);
+    this.totals?.check(amount, this.fieldBytes(entry, rowKey));
+    if (this.isUnique) this.checkUnique(entry, rowKey);
+  }
+
+  /** Does the work of `amountOf` and `checkEntry`. It is faster for a usual entry, which cannot be refused. */
+  checkedAmount(entry: Bytes, rowKey: Bytes, row: V): Integer {
+    const amount = this.amount ? callPure(this.amount, row, this.impurity) : 0;
+    const isUsual = isSafeInteger(amount) && entry.length <= SHORT_ENTRY_BYTES && !this.isUnique;
+    if (!isUsual) this.checkEntry(entry, rowKey, amount);
+    return amount;
+  }
+
+  /** Returns true if the index has this entry, with the right amount. */
+  isStored(entry: Bytes, rowKey: Bytes, amount: Integer): boolean {
+    const value = entry.length <= KEY_BYTES_MAX ? host.get(entry) : undefined;
+    if (!this.totals) return value === "";
+    return isAmount(amount) && value === valueOfEntry(amount, this.fieldBytes(entry, rowKey));
+  }
+
+  /** Stores an entry that has passed `checkEntry`. */
+  writeEntry(entry: Bytes, rowKey: Bytes, amount: Integer): void {
+    if (this.totals) this.totals.writeEntry(entry, amount, this.fieldBytes(entry, rowKey));
+    else put(entry, "");
+  }
+
+  deleteEntry(entry: Bytes): void {
+    if (this.totals) this.totals.deleteEntry(entry);
+    // An entry that is too long for a key was never stored.
+    else if (entry.length <= KEY_BYTES_MAX) remove(entry);
+  }
+
+  /** Updates the note on duplicates for the field of a changed entry, if the index has notes. */
+  updateNoteOf(entry: Bytes, rowKey: Bytes): void {
+    const note = this.noteKeyOf(entry, rowKey);
+    if (note !== undefined) updateNote(note);
+  }
+
+  /** Returns the length of the encoded field in an entry. */
+  fieldBytes(entry: Bytes, rowKey: Bytes): number {
+    return entry.length - rowKey.length - this.extraPrefixBytes;
   }
 
   /** Returns the stored key of the row to which an entry points, or `undefined` if its field cannot be decoded. */
@@ -69,7 +187,7 @@ export class StoredIndex<F, K, V> {
    * A staged unique index does not refuse a duplicate. It stores a *note* that several rows have this field
    * (duplicates.ts). Returns the key of that note, or `undefined` for other indexes and for a field that is too long.
    */
-  noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
+  private noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
     return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
   }
 
@@ -79,10 +197,10 @@ export class StoredIndex<F, K, V> {
     return entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length);
   }
 
-  /** Throws if the index refuses duplicates, and another row has the same field. */
+  /** Throws if this unique index refuses duplicates, and another row has the same field. */
   checkUnique(entry: Bytes, rowKey: Bytes): void {
     // A staged index notes a duplicate instead, unless the field is too long for a note.
-    if (!this.isUnique || this.noteKeyOf(entry, rowKey) !== undefined) return;
+    if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
     if (found !== undefined && found !== entry) {
       throw new Refusal(Refusal.NOT_UNIQUE, `another entry has the same field in ${this.name}`);
@@ -90,7 +208,10 @@ export class StoredIndex<F, K, V> {
   }
 }
 
-/** Finds the rows of a table by a field `F`. They come in the order of their fields, and then of their keys. */
+/**
+ * Finds the rows of a table by a field `F`. They come in the order of their fields, and then of their keys. A row with
+ * several fields within the bounds comes once, at the smallest of them.
+ */
 export class Index<F, K, V> {
   private readonly stored: StoredIndex<F, K, V>;
   private readonly rowKeys: Keys<K>;
@@ -119,9 +240,10 @@ export class Index<F, K, V> {
     return this.rows(bounds, (_, value) => this.rowValues.decode(value));
   }
 
-  /** Returns the keys of the rows, without reading the rows. */
+  /** Returns the keys of the rows. It reads the rows only if it must recognise repeats. */
   keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
     const span = spanOf(this.stored.fields, bounds);
+    if (this.stored.isEach && hasSeveralFields(span)) return this.rows(bounds, this.rowKeys.decode);
     return new Range(span, KEYS_ONLY, this.rowKeys.decode, (entry) => [this.rowKeyOf(entry, span), ""]);
   }
 
@@ -131,7 +253,11 @@ export class Index<F, K, V> {
       const key = this.rowKeyOf(entry, span);
       return [key, host.get(key) ?? this.throwStaleEntry()];
     };
-    return new Range(span, KEYS_ONLY, decode, rowOf);
+    const mayHaveRepeats = this.stored.isEach && hasSeveralFields(span);
+    if (!mayHaveRepeats) return new Range(span, KEYS_ONLY, decode, rowOf);
+    const isRepeat = (entry: Bytes, value: Bytes) =>
+      this.stored.isRepeat(entry, span.start, this.rowValues.decode(value));
+    return new Range({ ...span, isRepeat }, KEYS_ONLY, decode, rowOf);
   }
 
   private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
@@ -144,4 +270,9 @@ export class Index<F, K, V> {
   private throwStaleEntry(): never {
     throw malformedState(this.stored.name, "an entry has no row");
   }
+}
+
+/** Returns false for the bound `eq`, within which a row has at most one entry. */
+function hasSeveralFields({ keyEnd }: Span): boolean {
+  return keyEnd === undefined;
 }

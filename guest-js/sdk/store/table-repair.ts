@@ -4,7 +4,7 @@
 //
 // A *repair* first removes the *stale* entries, which match no row, and then adds the missing ones. It usually runs in
 // the *preparation*, the step of a deployment during which commands wait (activation.ts). A large table whose indexes
-// look right is repaired afterwards, by a timer.
+// look right is repaired afterwards, by a timer. An entry with a wrong amount for the index's totals counts as missing.
 //
 // All this concerns the *readable* indexes, which queries may use. The others are *staged*, and table-background.ts
 // fills them while commands run. A staged unique index cannot refuse rows with the same field, so it stores a *note*
@@ -23,14 +23,16 @@ import {
   type Values,
 } from "./collection.ts";
 import { cursor, DESCENDING } from "./cursor.ts";
-import { deleteNotes, firstDuplicates, hasNotes, updateNote } from "./duplicates.ts";
+import { deleteNotes, firstDuplicates, hasNotes } from "./duplicates.ts";
+import { beginClearing, checkValueOfEntry, continueClearing } from "./leftovers.ts";
 import { convert, forgetVersions, type Pass } from "./migration.ts";
 import type { RowVersions } from "./row-versions.ts";
-import { checkKey, KEY_BYTES_MAX, past, put, remove, setTimer } from "./store.ts";
+import { KEY_BYTES_MAX, past, put, setTimer } from "./store.ts";
 import { keyText } from "./stored.ts";
 import { TableBackground } from "./table-background.ts";
 import type { StoredIndex } from "./table-index.ts";
 import { readRecord } from "./table-record.ts";
+import { type Integer, isValueOfEntry, TOTALS } from "./totals.ts";
 
 /** A table is large if its rows exceed this budget: 4,096 rows or 1 MiB at most. */
 const SMALL_TABLE_BYTES = 1 << 20;
@@ -38,8 +40,15 @@ const SMALL_TABLE_BYTES = 1 << 20;
 const SAMPLE_BYTES = 32 << 10;
 /** The least time between two steps of the timer that repairs a large table. */
 const PAUSE_MICROS = 10_000;
+/** Computing one of the several fields of a row costs this many bytes of the budget. */
+const FIELD_BYTES = 64;
 
-type IndexEntry<K, V> = [index: StoredIndex<unknown, K, V>, entry: Bytes];
+/** The entries that one row has in one index. There is at least one. */
+interface RowEntries<K, V> {
+  index: StoredIndex<unknown, K, V>;
+  entries: Bytes[];
+  amount: Integer;
+}
 
 /** Is registered as the `Collection` of its table. So it also checks stored data, and drives `background`. */
 export class TableRepair<K, V> implements Collection {
@@ -79,7 +88,8 @@ export class TableRepair<K, V> implements Collection {
     const rowKey = index.rowKeyOf(key);
     if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
     this.keys.decode(rowKey);
-    checkEmpty(index.name, value);
+    // The value of an entry is compared with its row, in `checkIndexes`.
+    if (!isValueOfEntry(value)) checkEmpty(index.name, value);
   }
 
   checkIndexes(key: Bytes, value: Bytes, budget: Budget): void {
@@ -132,9 +142,21 @@ export class TableRepair<K, V> implements Collection {
     if (from === "") {
       this.background.checkRowVersions();
       this.checkFormerlyStaged(previous);
+      this.checkNewTotals(previous);
       if (this.wereIndexesKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
+      for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
     }
-    return this.run(from, budget);
+    const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
+    // The key `TOTALS` belongs to neither an index nor the rows, so the repair will start at its beginning.
+    return isCleared ? this.run(from, budget) : TOTALS;
+  }
+
+  /** Throws if an index gains totals, and a rollback to the previous version would then be refused. */
+  private checkNewTotals(previous: PreviousIndexes): void {
+    const index = this.indexes.find((index) => index.totals && previous.preventsTotals(index));
+    if (!index) return;
+    const cause = `the index ${index.name} gains totals, which the library of the active module cannot read after a rollback`;
+    throw new Refusal(Refusal.MALFORMED_STATE, `${cause}: give the index a new name`);
   }
 
   /** Throws if a formerly staged index is not ready: it has duplicates, or it is large and incomplete. */
@@ -203,32 +225,35 @@ export class TableRepair<K, V> implements Collection {
       if (next !== undefined) return next;
     }
     return visit(this.keys.prefix, from, budget, (key, value) => {
-      for (const [index, entry] of this.entriesOf(key, value)) {
-        budget.spend(entry.length);
-        this.fill(index, entry, key);
+      for (const inIndex of this.entriesOf(key, value)) {
+        for (const entry of inIndex.entries) budget.spend(entry.length);
+        this.fill(inIndex, key, budget);
       }
     });
   }
 
   removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
-    // Entries of an index have no value. So an entry with one belongs to a collection with the same name.
-    if (value !== "") {
-      const message = `the index ${index.name} has the name of another collection: rename the index`;
-      throw new Refusal(Refusal.MALFORMED_STATE, message);
-    }
-    if (this.isStale(index, entry, budget)) remove(entry);
+    checkValueOfEntry(index.name, value);
+    if (!this.isStale(index, entry, budget)) return;
+    budget.spendEntries(index.totals?.levels ?? 0);
+    index.deleteEntry(entry);
   }
 
   /**
-   * Adds the entry of the row with this key if it is missing, and updates the note on duplicates, if the index has
-   * notes. Throws if the entry is too long, or if a unique index refuses it.
+   * Adds the missing entries of the row with this key, corrects their amounts, and updates the notes on duplicates.
+   * Throws if the index refuses an entry. Charges only the totals to the budget.
    */
-  fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
-    const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
-    if (refusal) throw cannotFill(index.name, refusal.code, keyText(this.keys, key));
-    if (!host.has(entry)) put(entry, "");
-    const note = index.noteKeyOf(entry, key);
-    if (note !== undefined) updateNote(note);
+  fill({ index, entries, amount }: RowEntries<K, V>, key: Bytes, budget: Budget): void {
+    for (const entry of entries) {
+      const refusal = refusalOf(() => {
+        index.checkCount(entries.length);
+        index.checkEntry(entry, key, amount);
+      });
+      if (refusal) throw cannotFill(index.name, refusal.code, keyText(this.keys, key));
+      budget.spendEntries(index.totals?.levels ?? 0);
+      if (!index.isStored(entry, key, amount)) index.writeEntry(entry, key, amount);
+      index.updateNoteOf(entry, key);
+    }
   }
 
   private readableIndexes(): StoredIndex<unknown, K, V>[] {
@@ -288,34 +313,34 @@ export class TableRepair<K, V> implements Collection {
       return isWrong ? index : undefined;
     }
     if (this.indexes.length === 0) return undefined;
-    const missing = this.entriesOf(key, value).find(
-      ([, entry]) => entry.length > KEY_BYTES_MAX || !host.has(entry),
+    const incomplete = this.entriesOf(key, value).find(({ index, entries, amount }) =>
+      entries.some((entry) => !index.isStored(entry, key, amount)),
     );
-    return missing?.[0];
+    return incomplete?.index;
   }
 
   /**
    * Returns the entries that the readable indexes must have for a stored row. A row that cannot be decoded has none,
    * and the check of the data reports it. An error here would prevent a rollback in an emergency.
    */
-  private entriesOf(key: Bytes, value: Bytes): IndexEntry<K, V>[] {
+  private entriesOf(key: Bytes, value: Bytes): RowEntries<K, V>[] {
     if (refusalOf(() => this.keys.decode(key))) return [];
     const row = this.tryDecode(value);
     if (row === undefined) return [];
-    return this.entriesOfRow(key, row).filter(([index]) => !index.isStaged);
+    return this.entriesOfRow(key, row).filter(({ index }) => !index.isStaged);
   }
 
   /**
    * Returns the entries of a row in all indexes, even the staged ones. The function of an index may change the row, as
    * `sort` does. So only running all of them, in order, gives the same entries as a write.
    */
-  entriesOfRow(key: Bytes, row: V): IndexEntry<K, V>[] {
-    const entries: IndexEntry<K, V>[] = [];
+  entriesOfRow(key: Bytes, row: V): RowEntries<K, V>[] {
+    const all: RowEntries<K, V>[] = [];
     for (const index of this.indexes) {
-      const entry = index.entryOf(key, row);
-      if (entry !== undefined) entries.push([index, entry]);
+      const entries = index.entriesOf(key, row);
+      if (entries.length > 0) all.push({ index, entries, amount: index.amountOf(row) });
     }
-    return entries;
+    return all;
   }
 
   /** Returns true if no row has this entry. A row that cannot be decoded keeps its entries. */
@@ -328,8 +353,10 @@ export class TableRepair<K, V> implements Collection {
     const row = this.tryDecode(value);
     if (row === undefined) return false;
     // The functions of the earlier indexes run first, because they may change the row (see `entriesOfRow`).
-    for (const earlier of this.indexes.slice(0, this.indexes.indexOf(index))) earlier.entryOf(key, row);
-    return index.entryOf(key, row) !== entry;
+    for (const earlier of this.indexes.slice(0, this.indexes.indexOf(index))) earlier.entriesOf(key, row);
+    const entries = index.entriesOf(key, row);
+    if (index.isEach) budget.spendExactly(entries.length * FIELD_BYTES);
+    return !entries.includes(entry);
   }
 
   /** Returns `undefined` if the value is not a valid row. */
@@ -343,10 +370,16 @@ export class TableRepair<K, V> implements Collection {
   }
 }
 
-/** `code` says why the index has refused an entry: as a duplicate, or else for its length. */
+/** Explains the code with which an index has refused an entry. */
+function causeOf(code: number): string {
+  if (code === Refusal.NOT_UNIQUE) return "two rows have the same field";
+  if (code === Refusal.NOT_ENCODABLE) return "the amount of a row is not an integer of 64 bits";
+  if (code === Refusal.VALUE_TOO_LARGE) return "a row has too many fields";
+  return "the field of a row is too long";
+}
+
 function cannotFill(index: string, code: number, row: string): Refusal {
-  const cause =
-    code === Refusal.NOT_UNIQUE ? "two rows have the same field" : "the field of a row is too long";
+  const cause = causeOf(code);
   // Operators see only the first 200 characters, so the key comes last.
   return new Refusal(
     code,

@@ -12,7 +12,9 @@ import { kebabCase } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Exact, KeyType } from "../types/type.ts";
 import { declareCollection } from "./collection.ts";
-import { updateNote } from "./duplicates.ts";
+import { declareEditable, type EditOptions } from "./editable.ts";
+import { type TotalsMethods, type TotalsOption, totalsMethods } from "./index-totals.ts";
+import { isClearing } from "./leftovers.ts";
 import { StoredMap } from "./map.ts";
 import type { Pass } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
@@ -22,6 +24,7 @@ import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { declareStored, declareVersions } from "./stored.ts";
 import { Index, StoredIndex } from "./table-index.ts";
 import { TableRepair } from "./table-repair.ts";
+import type { StoredTotals } from "./totals.ts";
 
 export interface IndexOptions {
   /** Two rows cannot have the same field: `set` then throws `Refusal.NOT_UNIQUE`. */
@@ -35,13 +38,21 @@ export interface IndexOptions {
   staged?: boolean;
 }
 
+type AnyTotals<V> = TotalsOption<V> | undefined;
+
+/** The options of an index, with the option `totals` as its own type `T`. */
+type WithTotals<T> = IndexOptions & {
+  /** Counts the rows for each field, and can sum an amount. The index then has `count`, `sum` and `bigSum`. */
+  totals?: T;
+};
+
 export interface UpgradeOptions<Old, New> {
   /** The way back, which a rollback needs. Commands wait while it converts the rows. */
   back?: (row: New) => NoInfer<Old>;
 }
 
 /** An index may be named like one of these methods, as earlier releases allowed. It then replaces the method. */
-const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep"];
+const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep", "indexEach"];
 
 export class Table<K, V> extends StoredMap<K, V> {
   private readonly storedIndexes: StoredIndex<unknown, K, V>[] = [];
@@ -68,20 +79,46 @@ export class Table<K, V> extends StoredMap<K, V> {
     property: string,
     type: KeyType<F>,
     field: (row: V) => NoInfer<F> | null | undefined,
-    options: IndexOptions & { staged: true },
+    options: WithTotals<TotalsOption<V>> & { staged: true },
   ): this;
-  index<Name extends string, F extends Exact>(
+  index<Name extends string, F extends Exact, const T extends AnyTotals<V> = AnyTotals<V>>(
     property: Name,
     type: KeyType<F>,
     field: (row: V) => NoInfer<F> | null | undefined,
-    options?: IndexOptions,
-  ): this & { readonly [_ in Name]: Index<F, K, V> };
-  index<F extends Exact>(
+    options?: WithTotals<T>,
+  ): this & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> };
+  index(property: string, type: KeyType<unknown>, field: (row: V) => unknown, options = {}): this {
+    return this.#addIndex(property, type, field, { ...options, isEach: false });
+  }
+
+  /**
+   * As `index`, but a row has several fields, such as its tags or the `words` of a text. Equal fields count once. A
+   * write throws `Refusal.VALUE_TOO_LARGE` if the row has more than 256.
+   */
+  indexEach<F extends Exact>(
     property: string,
     type: KeyType<F>,
-    field: (row: V) => NoInfer<F> | null | undefined,
-    { unique = false, staged = false, name = `${this.name}-${kebabCase(property)}` }: IndexOptions = {},
+    fields: (row: V) => readonly NoInfer<F>[] | null | undefined,
+    options: WithTotals<TotalsOption<V>> & { staged: true },
+  ): this;
+  indexEach<Name extends string, F extends Exact, const T extends AnyTotals<V> = AnyTotals<V>>(
+    property: Name,
+    type: KeyType<F>,
+    fields: (row: V) => readonly NoInfer<F>[] | null | undefined,
+    options?: WithTotals<T>,
+  ): this & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> };
+  indexEach(property: string, type: KeyType<unknown>, fields: (row: V) => unknown, options = {}): this {
+    return this.#addIndex(property, type, fields, { ...options, isEach: true });
+  }
+
+  #addIndex<F>(
+    property: string,
+    type: KeyType<F>,
+    field: (row: V) => unknown,
+    options: WithTotals<TotalsOption<V>> & { isEach: boolean },
   ): this {
+    const { unique = false, staged = false, name = `${this.name}-${kebabCase(property)}` } = options;
+    const { isEach, totals } = options;
     // A replaceable method is on the prototype, so only an earlier index can have taken its name.
     const isTaken = REPLACEABLE.includes(property) ? Object.hasOwn(this, property) : property in this;
     if (isTaken) throw new TypeError(`the table ${this.name} has a property ${property} already`);
@@ -89,13 +126,14 @@ export class Table<K, V> extends StoredMap<K, V> {
       name,
       type,
       field,
-      { isUnique: unique, isStaged: staged },
+      { isUnique: unique, isStaged: staged, isEach, totals },
       this.storedKeys,
     );
     this.storedIndexes.push(stored);
-    declareStored({ name, kind: "index", key: type });
+    declareStored({ name, kind: "index", key: type, index: { table: this.name, unique, staged } });
     if (!staged) {
       const index = new Index(stored, this.storedKeys, this.storedValues);
+      Object.assign(index, totalsMethods(stored.fields, stored.totals));
       return Object.assign(this, { [property]: index });
     }
     return Object.defineProperty(this, property, {
@@ -216,6 +254,12 @@ export class Table<K, V> extends StoredMap<K, V> {
     const indexes = this.storedIndexes;
     if (at === indexes.length) return;
     const index = indexes[at] as StoredIndex<unknown, K, V>;
+    if (!index.isPlain) {
+      if (index.isEach || index.isStaged) this.#updateAnyIndex(at, key, oldRow, row);
+      else this.#updateIndexWithTotals(at, key, oldRow, row);
+      return;
+    }
+    // The rest does the same as `#updateAnyIndex` for a plain index, with far fewer calls and no arrays.
     const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
     const newEntry = row === undefined ? undefined : index.entryOf(key, row);
     if (newEntry !== undefined) {
@@ -228,12 +272,38 @@ export class Table<K, V> extends StoredMap<K, V> {
     // An entry that is too long for a key was never stored.
     if (oldEntry !== undefined && oldEntry.length <= KEY_BYTES_MAX) remove(oldEntry);
     if (newEntry !== undefined) put(newEntry, "");
-    if (!index.isStaged) return;
-    // A staged unique index accepts duplicates, but stores a note for each field that has some (duplicates.ts).
-    for (const changed of [oldEntry, newEntry]) {
-      const note = changed === undefined ? undefined : index.noteKeyOf(changed, key);
-      if (note !== undefined) updateNote(note);
-    }
+  }
+
+  /** A level of `updateIndexes`, for a readable index that has totals, and at most one entry for a row. */
+  #updateIndexWithTotals(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
+    const indexes = this.storedIndexes;
+    const index = indexes[at] as StoredIndex<unknown, K, V>;
+    const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
+    const newEntry = row === undefined ? undefined : index.entryOf(key, row);
+    const amount = newEntry ? index.checkedAmount(newEntry, key, row as V) : 0;
+    if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
+    const totals = index.totals as StoredTotals;
+    if (oldEntry && oldEntry !== newEntry) totals.deleteEntry(oldEntry);
+    if (newEntry) totals.writeEntry(newEntry, amount, index.fieldBytes(newEntry, key));
+  }
+
+  /** A level of `updateIndexes`, for any kind of index. It writes only the difference between both rows. */
+  #updateAnyIndex(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
+    const index = this.storedIndexes[at] as StoredIndex<unknown, K, V>;
+    const oldEntries = new Set(oldRow === undefined ? [] : index.entriesOf(key, oldRow));
+    const newEntries = new Set(row === undefined ? [] : index.entriesOf(key, row));
+    const oldAmount = oldEntries.size > 0 ? index.amountOf(oldRow as V) : 0;
+    const amount = newEntries.size > 0 ? index.amountOf(row as V) : 0;
+    index.checkCount(newEntries.size);
+    for (const entry of newEntries) index.checkEntry(entry, key, amount);
+    this.updateIndexes(at + 1, key, oldRow, row);
+    // The filling begins after the clearing, and will visit this row.
+    if (index.isStaged && index.totals && isClearing(index.name)) return;
+    const deleted = [...oldEntries].filter((entry) => !newEntries.has(entry));
+    const written = [...newEntries].filter((entry) => amount !== oldAmount || !oldEntries.has(entry));
+    for (const entry of deleted) index.deleteEntry(entry);
+    for (const entry of written) index.writeEntry(entry, key, amount);
+    for (const entry of [...deleted, ...written]) index.updateNoteOf(entry, key);
   }
 }
 
@@ -249,12 +319,21 @@ export function table<K extends number | bigint, V>(
   name: string,
   ids: Sequence<K>,
   value: AnyType<V>,
+  options?: EditOptions,
 ): Table<K, V>;
-export function table<K, V>(name: string, key: KeyType<K>, value: AnyType<V>): Table<K, V>;
+export function table<K, V>(
+  name: string,
+  key: KeyType<K>,
+  value: AnyType<V>,
+  options?: EditOptions,
+): Table<K, V>;
 export function table(
   name: string,
   key: KeyType<unknown> | Sequence<number | bigint>,
   value: AnyType,
+  options?: EditOptions,
 ): unknown {
-  return key instanceof Sequence ? new Table(name, key.type, value, key) : new Table(name, key, value);
+  const rows = key instanceof Sequence ? new Table(name, key.type, value, key) : new Table(name, key, value);
+  declareEditable({ name, options, rows });
+  return rows;
 }

@@ -20,6 +20,7 @@ import { t } from "../types/t.ts";
 import { type AnyType, encodeJson, type Infer } from "../types/type.ts";
 import { convertWhole } from "../types/unknown-fields.ts";
 import { type Values, valuesOf } from "./collection.ts";
+import type { EditOptions } from "./editable.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
 import { idKey, JobRecords, KEY, RESULT, type Worker } from "./job-records.ts";
@@ -32,7 +33,7 @@ export const WORK_ON = "work-on";
 /** The capability of a worker that confirms each job before it begins. Any value counts. */
 const CONFIRMS = "work-confirms";
 
-export interface TypedJobsOptions<J, R> extends JobLimits {
+export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions {
   /** The type of the worker's result. Without it, the result is ignored. */
   returns?: AnyType<R>;
   /** The only client that gets the jobs, on a cluster with identities. By default, any client. */

@@ -23,7 +23,7 @@ use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_un
 
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
-    let Module { ty, state_version, collections, dropped, .. } = module;
+    let Module { ty, state_version, collections, dropped, allows_edits, .. } = module;
     // Outboxes, timers and schedules count as collections, although the author need not list them.
     let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
     let timers: Vec<_> = module.hooks_of("timer").map(|hook| &hook.subject).collect();
@@ -60,6 +60,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
             const STATE_VERSION: u32 = #state_version;
             const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
             const DROPPED: &'static [&'static str] = &[#(#dropped),*];
+            const ALLOWS_EDITS: bool = #allows_edits;
             const __ROW_VERSIONS: &'static [::quorate_guest::__private::RowVersions] = &[#(#row_versions),*];
             const __DEFINITION: ::core::option::Option<::quorate_guest::__private::Definition> =
                 ::core::option::Option::Some(::quorate_guest::__private::Definition {

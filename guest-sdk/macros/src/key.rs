@@ -19,10 +19,12 @@ pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
     // These paths get the span of the field's type, so that an error points to a field that cannot be a key.
     let mut encode = Vec::new();
     let mut decode = Vec::new();
+    let mut types = Vec::new();
     for (member, field) in fields.members().zip(fields) {
         let ty = &field.ty;
         encode.push(quote_spanned!(ty.span()=> <#ty as ::quorate_guest::EncodeKey>::encode));
         decode.push(quote_spanned!(ty.span()=> #member: <#ty as ::quorate_guest::Key>::decode));
+        types.push(quote_spanned!(ty.span()=> <#ty as ::quorate_guest::Key>::__types));
     }
     let members = fields.members();
     Ok(quote! {
@@ -37,6 +39,11 @@ pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
         impl ::quorate_guest::Key for #ident {
             fn decode(__encoded: &mut &[u8]) -> ::core::option::Option<Self> {
                 ::core::option::Option::Some(Self { #(#decode(__encoded)?),* })
+            }
+
+            fn __types() -> ::std::vec::Vec<::std::string::String> {
+                let __fields: &[::std::vec::Vec<::std::string::String>] = &[#(#types()),*];
+                __fields.concat()
             }
         }
     })

@@ -51,6 +51,8 @@ pub(crate) struct Module {
     pub(crate) request: Option<Type>,
     /// The name of the client that may carry messages between clusters.
     pub(crate) relay: Option<LitStr>,
+    /// False if operators may not correct the data.
+    pub(crate) allows_edits: bool,
     /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
     /// because they need strict and other modules in one build.
     pub(crate) is_strict: bool,
@@ -145,6 +147,7 @@ impl Module {
             error: None,
             request: None,
             relay: None,
+            allows_edits: true,
             is_strict: false,
             commands: Vec::new(),
             queries: Vec::new(),
@@ -184,6 +187,7 @@ impl Module {
             "error" => self.error = Some(option.value()?.parse()?),
             "request" => self.request = Some(option.value()?.parse()?),
             "relay" => self.relay = Some(option.value()?.parse()?),
+            "edits" => self.allows_edits = option.value()?.parse::<syn::LitBool>()?.value,
             "__strict" => self.is_strict = true,
             "collections" => {
                 let list;
@@ -200,7 +204,7 @@ impl Module {
                 return Err(option.error(text));
             }
             _ => {
-                let text = "expected `name`, `state_version`, `collections`, `dropped`, `error`, `request` or `relay`";
+                let text = "expected `name`, `state_version`, `collections`, `dropped`, `edits`, `error`, `request` or `relay`";
                 return Err(option.error(text));
             }
         }

@@ -16,13 +16,20 @@ use crate::store::{EncodeKey, Key, Store};
 use crate::wire::Returned;
 
 /// The name of a table, the name of its index, and whether the index is unique. It is a tuple
-/// because module versions exchange it in the encoding of keys.
+/// because module versions exchange it in the encoding of keys. For an index with totals, a zero byte and their kind
+/// follow the name of the table.
 pub(super) type IndexDescription = (String, String, bool);
 
 /// Describes a *staged* index, which is filled in the background, while it is still incomplete. No table has an empty
 /// name, so even older libraries do not mistake this description for a complete index.
 pub(super) fn unfinished(index: &str) -> IndexDescription {
     (String::new(), index.to_owned(), false)
+}
+
+/// Follows the indexes in a description, and says that the module can take over an index that had totals. The
+/// libraries up to 0.1.3 cannot, because they refuse entries with values.
+fn knows_totals() -> IndexDescription {
+    (String::new(), String::new(), false)
 }
 
 /// The indexes of the replaced module. The list is empty if a migration has changed the data.
@@ -33,6 +40,12 @@ impl PreviousIndexes {
     /// Returns true if the replaced module has kept this index complete.
     pub(super) fn kept(&self, index: &IndexDescription) -> bool {
         self.0.contains(index)
+    }
+
+    /// Returns true if the replaced module has an index with this name, and could not take it back with totals.
+    pub(super) fn prevents_totals(&self, index: &str) -> bool {
+        let has_index = self.0.iter().any(|(_, name, _)| name == index);
+        has_index && !self.0.contains(&knows_totals())
     }
 
     /// Returns true if the replaced module is still filling this staged index.
@@ -48,6 +61,9 @@ pub(crate) fn describe<M: Module>(store: Store<'_>) -> Result<Returned> {
         for index in collection.indexes(store)? {
             index.encode(&mut description);
         }
+    }
+    if !description.is_empty() {
+        knows_totals().encode(&mut description);
     }
     Ok(Returned::Response(description))
 }

@@ -37,6 +37,11 @@ impl Budget {
         self.spend_exactly(ENTRY_BYTES + bytes);
     }
 
+    /// Counts the fixed cost of several entries.
+    pub(super) fn spend_entries(&mut self, count: usize) {
+        self.spend_exactly(count * ENTRY_BYTES);
+    }
+
     /// Counts bytes, without the fixed cost of an entry.
     pub(super) fn spend_exactly(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -54,10 +59,21 @@ pub(super) fn visit<M: Module>(
     name: Name,
     from: &[u8],
     budget: &mut Budget,
+    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
+) -> Result<Option<Vec<u8>>> {
+    visit_prefix(cx, &name.prefix(), from, budget, each)
+}
+
+/// As [`visit`], for the stored keys with any prefix.
+pub(super) fn visit_prefix<M: Module>(
+    cx: &mut Context<'_, M>,
+    prefix: &[u8],
+    from: &[u8],
+    budget: &mut Budget,
     mut each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
-    let mut start = if name.strip(from).is_some() { from.to_vec() } else { name.prefix() };
-    let end = past(name.prefix());
+    let mut start = if from.starts_with(prefix) { from.to_vec() } else { prefix.to_vec() };
+    let end = past(prefix.to_vec());
     while start < end {
         let batch = cx.store().scan(&start, &end, Order::Ascending, SCAN_ENTRIES, SCAN_BYTES)?;
         let Some((last, _)) = batch.last() else { break };

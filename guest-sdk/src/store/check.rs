@@ -15,6 +15,7 @@ use crate::store::cursor::after;
 use crate::store::duplicates::NOTES;
 use crate::store::stored::Stored;
 use crate::store::table_record::RECORDS;
+use crate::store::totals::TOTALS;
 
 /// Limits of one call of [`check_data`].
 const CHECKED_ENTRIES: u32 = 1000;
@@ -82,9 +83,9 @@ pub(crate) fn check_data<M: Module>(
 }
 
 /// Returns true for a stored key that belongs to this library, and to no collection: a record of messages, of a
-/// table's background work, or of the duplicates in an index.
+/// table's background work, or of the duplicates or totals of an index.
 pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
-    is_own_key::<M>(key) || RECORDS.strip(key).is_some() || NOTES.strip(key).is_some()
+    is_own_key::<M>(key) || [RECORDS, NOTES, TOTALS].iter().any(|name| name.strip(key).is_some())
 }
 
 /// Adds the key to an error: decoded if possible, and without the name of the collection. The first of `types`

@@ -12,6 +12,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Store;
 use crate::store::activation::{IndexDescription, PreviousIndexes};
 use crate::store::budget::Budget;
+use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::sealed::Sealed;
 use crate::store::stored::Stored;
@@ -141,6 +142,12 @@ pub trait Collection<M: Module>: Sealed {
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
         let _ = (cx, timer);
         Ok(false)
+    }
+
+    /// Returns the collection if its kind can carry out an operator's corrections.
+    #[doc(hidden)]
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        None
     }
 
     /// Returns the collection if it is a `TypedJobs`, so that the reports of its workers can reach it.

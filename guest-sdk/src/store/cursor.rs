@@ -17,8 +17,8 @@ const BATCH_BYTES: usize = 16 << 10;
 /// A range `[start, end)` of stored keys. An empty `end` means no upper bound.
 #[derive(Debug, Clone)]
 pub(super) struct Bounds {
-    start: Vec<u8>,
-    end: Vec<u8>,
+    pub(super) start: Vec<u8>,
+    pub(super) end: Vec<u8>,
 }
 
 impl Bounds {
@@ -60,6 +60,14 @@ impl Bounds {
     /// Returns the range of the keys whose first field is `first`.
     pub(super) fn of_prefix<Q: EncodeKey + ?Sized>(name: Name, first: &Q) -> Self {
         let start = name.key(first);
+        Self { end: past(start.clone()), start }
+    }
+
+    /// Returns the range of the keys whose first field is a string that begins with `text`.
+    pub(super) fn starting_with(name: Name, text: &str) -> Self {
+        let mut start = name.key(text);
+        // Remove the two bytes that end an encoded string.
+        start.truncate(start.len() - 2);
         Self { end: past(start.clone()), start }
     }
 

@@ -17,6 +17,8 @@ pub struct Declaration {
     pub(super) name: Name,
     /// A hash of the name and the location.
     id: u64,
+    /// False if the author forbids corrections by operators.
+    pub(super) allows_edits: bool,
 }
 
 impl Declaration {
@@ -27,7 +29,7 @@ impl Declaration {
         let location = Location::caller();
         let line_and_column = (location.line() as u64) << 32 | location.column() as u64;
         let id = hash(hash(line_and_column, location.file()), name);
-        Self { name: Name::new(name), id }
+        Self { name: Name::new(name), id, allows_edits: true }
     }
 }
 
@@ -49,11 +51,14 @@ const fn hash(start: u64, text: &str) -> u64 {
     hash
 }
 
+pub(crate) fn is_listed<M: Module>(handle: &Declaration) -> bool {
+    M::COLLECTIONS.iter().any(|collection| collection.declares(handle))
+}
+
 /// Panics if `M` uses a handle that it does not list.
 pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
-    let is_listed = M::COLLECTIONS.iter().any(|collection| collection.declares(handle));
     // A module may still read or clear a collection that it has dropped.
-    if !is_listed && !M::DROPPED.contains(&handle.name.0) {
+    if !is_listed::<M>(handle) && !M::DROPPED.contains(&handle.name.0) {
         refuse_unlisted::<M>(handle.name.0);
     }
 }

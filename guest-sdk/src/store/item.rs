@@ -6,6 +6,7 @@ use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Name, handle};
@@ -60,6 +61,13 @@ impl<V, C> Item<V, C> {
         Self::declared(Declaration::new(name))
     }
 
+    /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.declaration.allows_edits = false;
+        self
+    }
+
     /// Creates a second handle for an existing collection, which may read it with a different type.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { declaration, types: PhantomData }
@@ -107,6 +115,10 @@ handle!(Item<V, C>, |this| this.declaration);
 impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
     fn name(&self) -> &'static str {
         self.name().0
+    }
+
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

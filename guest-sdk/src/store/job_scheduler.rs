@@ -8,7 +8,8 @@
 //!   deleted. If the lease expires or the session ends, the job is assigned again at once.
 //! - `Pausing` after the worker has reported a failure. The timer is the backoff, after which the job
 //!   is assigned again.
-//! - `Failed` once no attempt is left. The module is told, and the job stays for inspection.
+//! - `Failed` once no attempt is left. The module is told, and the job stays for inspection. An operator can
+//!   give it another attempt.
 //!
 //! A worker that *confirms* its jobs first gets each one as an *offer*, with a short timer. The attempt
 //! counts only from the confirmation on, so a dead worker uses up no attempts.
@@ -30,7 +31,7 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::budget::Budget;
 use crate::store::cursor::Bounds;
-use crate::store::job_records::{JOB, JobRecords, Removal, Worker, ids_after};
+use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
 use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
 
@@ -145,6 +146,13 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             Some(session) => self.update_worker(session, |this, worker| this.assign(worker, job)),
             None => self.records.save(self.cx, &mut job, JobState::Waiting),
         }
+    }
+
+    /// Gives a failed job one more attempt. The job keeps its id and its idempotency key.
+    pub(super) fn retry_failed(&mut self, mut job: Job<J>) -> Result<()> {
+        self.records.failed_ids().remove(self.cx, &(FAILED, job.id))?;
+        job.attempts_left = 1;
+        self.assign_or_wait(job)
     }
 
     /// Begins the attempt at a job that was offered to the worker `session`.

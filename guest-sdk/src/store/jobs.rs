@@ -13,6 +13,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Map;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
+use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
@@ -123,7 +124,14 @@ impl<J> Jobs<J> {
         self.records.totals(cx)
     }
 
-    fn scheduler<'s, 'a, M: Module>(
+    /// Forbids operators to try a failed job again. Use this if the module makes up for a failure, as with a refund.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.records.declaration.allows_edits = false;
+        self
+    }
+
+    pub(super) fn scheduler<'s, 'a, M: Module>(
         &'s self,
         cx: &'s mut Context<'a, M>,
     ) -> JobScheduler<'s, 'a, J, M, Self> {
@@ -311,6 +319,10 @@ where
 {
     fn name(&self) -> &'static str {
         self.records.name.0
+    }
+
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

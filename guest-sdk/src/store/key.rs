@@ -40,6 +40,18 @@ pub trait Key: EncodeKey + Sized {
     /// Decodes a key from the front of `encoded`, and removes its bytes. Returns `None` if the
     /// bytes are not a key of this type.
     fn decode(encoded: &mut &[u8]) -> Option<Self>;
+
+    /// Names the types of the key's parts, so that a node can show keys and search for them. An author's own encoding
+    /// is unknown to nodes.
+    #[doc(hidden)]
+    fn __types() -> Vec<String> {
+        one_part("unknown")
+    }
+}
+
+/// Returns the result of [`Key::__types`] for a key with a single part.
+fn one_part(type_name: &str) -> Vec<String> {
+    vec![type_name.to_owned()]
 }
 
 /// A tuple key that can be searched by its first field. `Q` is the type of that field or a borrowed
@@ -67,6 +79,10 @@ macro_rules! unsigned {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 key_field(stringify!($type), || take(encoded).map(Self::from_be_bytes))
             }
+
+            fn __types() -> Vec<String> {
+                one_part(stringify!($type))
+            }
         }
     )*};
 }
@@ -85,6 +101,10 @@ macro_rules! signed {
         impl Key for $type {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 key_field(stringify!($type), || Some(Self::from_be_bytes(take(encoded)?) ^ Self::MIN))
+            }
+
+            fn __types() -> Vec<String> {
+                one_part(stringify!($type))
             }
         }
     )*};
@@ -106,6 +126,10 @@ impl Key for bool {
             _ => None,
         })
     }
+
+    fn __types() -> Vec<String> {
+        one_part("bool")
+    }
 }
 
 impl<const N: usize> EncodeKey for [u8; N] {
@@ -119,6 +143,10 @@ impl<const N: usize> Key for [u8; N] {
         // 16 bytes have the same encoding as a UUID, so a module may change between the two types.
         key_field(if N == 16 { "uuid" } else { "array" }, || take(encoded))
     }
+
+    fn __types() -> Vec<String> {
+        if N == 16 { one_part("uuid") } else { one_part(&format!("array-{N}")) }
+    }
 }
 
 impl EncodeKey for SessionId {
@@ -130,6 +158,10 @@ impl EncodeKey for SessionId {
 impl Key for SessionId {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         key_field("uuid", || take(encoded).map(Self::from_bytes))
+    }
+
+    fn __types() -> Vec<String> {
+        one_part("uuid")
     }
 }
 
@@ -145,6 +177,10 @@ impl Key for crate::Uuid {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         key_field("uuid", || take(encoded).map(Self::from_bytes))
     }
+
+    fn __types() -> Vec<String> {
+        one_part("uuid")
+    }
 }
 
 impl EncodeKey for Timestamp {
@@ -156,6 +192,10 @@ impl EncodeKey for Timestamp {
 impl Key for Timestamp {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         key_field("timestamp", || u64::decode(encoded).map(Self::from_micros))
+    }
+
+    fn __types() -> Vec<String> {
+        one_part("timestamp")
     }
 }
 
@@ -186,6 +226,10 @@ impl EncodeKey for Vec<u8> {
 impl Key for Vec<u8> {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         key_field("bytes", || decode_bytes(encoded))
+    }
+
+    fn __types() -> Vec<String> {
+        one_part("bytes")
     }
 }
 
@@ -219,6 +263,10 @@ impl Key for String {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         key_field("string", || Self::from_utf8(decode_bytes(encoded)?).ok())
     }
+
+    fn __types() -> Vec<String> {
+        one_part("string")
+    }
 }
 
 impl<T: EncodeKey + ?Sized> EncodeKey for &T {
@@ -240,6 +288,10 @@ macro_rules! tuple {
         impl<$($part: Key),*> Key for ($($part,)*) {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 Some(($($part::decode(encoded)?,)*))
+            }
+
+            fn __types() -> Vec<String> {
+                [$($part::__types()),*].concat()
             }
         }
     };
@@ -295,6 +347,12 @@ mod tests {
                 texts.map(|second| (true, (*first).to_owned(), second.to_owned()))
             }),
         );
+    }
+
+    #[test]
+    fn nested_tuple_names_each_of_its_parts() {
+        type Nested = ((String, i16), (), ([u8; 32], Timestamp));
+        assert_eq!(Nested::__types(), ["string", "i16", "array-32", "timestamp"]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
+use crate::store::correction::Correctable;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::Declaration;
 use crate::store::range::{Range, SetRange};
@@ -79,6 +80,13 @@ impl<K, V, C> Map<K, V, C> {
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         Self::declared(Declaration::new(name))
+    }
+
+    /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.declaration.allows_edits = false;
+        self
     }
 
     /// Creates a map with the name of another collection, such as `Jobs`, which stores its entries through this map.
@@ -331,6 +339,10 @@ handle!(Map<K, V, C>, |this| this.declaration);
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
     fn name(&self) -> &'static str {
         self.name().0
+    }
+
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -17,6 +17,7 @@ use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
 use crate::store::budget::{Budget, visit};
+use crate::store::leftovers::delete_with_totals;
 use crate::store::row_versions::split_version;
 use crate::store::table_background::still_converting;
 use crate::store::table_record::TableRecord;
@@ -247,7 +248,15 @@ impl<M: Module> Context<'_, M> {
     /// # Panics
     /// As [`Context::rename_collection`].
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
-        each_entry(self, Name::new(name), |cx, stored, _, _| cx.store_mut().delete(stored))
+        let name = Name::new(name);
+        run(self, name, |cx, position, budget| {
+            let next = delete_with_totals(cx, name, &position.next_key, budget, |_| Ok(()))?;
+            if let Some(next_key) = next {
+                return Ok(Some(Position { is_converted: false, next_key }));
+            }
+            TableRecord::delete(cx, name)?;
+            Ok(None)
+        })
     }
 }
 

@@ -18,6 +18,17 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Maximum number and total size of the entries that the filter of one page may skip.
 const SKIPPED_ENTRIES_MAX: usize = 10_000;
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
+/// Recognising a repeat computes all fields of its row. So its size counts this many times, which limits the fuel of a page.
+const REPEAT_WEIGHT: usize = 8;
+
+/// An item for a page, as it was read from the store.
+pub(super) struct Decoded<T> {
+    pub(super) item: T,
+    /// The size of the stored value, in bytes.
+    pub(super) size: usize,
+    /// True for a *repeat*: an entry of an index whose row belongs at another position of the range.
+    pub(super) is_repeat: bool,
+}
 
 /// Returns true for the items that belong on a page.
 pub(super) type Filter<'a, T> = Option<&'a mut dyn FnMut(&T) -> bool>;
@@ -39,11 +50,11 @@ impl<T> Page<T> {
     }
 
     /// Reads a page of the collection `name` from the iterator `entries`. `decode` returns the item for a stored key
-    /// and value, and its size in bytes. An empty `after` or `until` counts as none.
+    /// and value. An empty `after` or `until` counts as none.
     ///
     /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. If it gets
-    /// as far as `until`, then `until` is its cursor. Otherwise the cursor is the key of its last item. It is never
-    /// the key of an entry that the filter has skipped, because the client must not see such a key.
+    /// as far as `until`, then `until` is its cursor. Otherwise the cursor is the key of its last item or repeat. It is
+    /// never the key of an entry that the filter has skipped, because the client must not see such a key.
     pub(super) fn read(
         mut entries: Cursor<'_>,
         name: Name,
@@ -51,7 +62,7 @@ impl<T> Page<T> {
         limit: u32,
         until: Option<&str>,
         mut filter: Filter<'_, T>,
-        decode: impl Fn(&[u8], &[u8]) -> Result<(T, usize)>,
+        decode: impl Fn(&[u8], &[u8]) -> Result<Decoded<T>>,
     ) -> Result<Self> {
         let after = after.filter(|cursor| !cursor.is_empty());
         let until = until.filter(|cursor| !cursor.is_empty());
@@ -69,6 +80,8 @@ impl<T> Page<T> {
 
         let mut items = Vec::new();
         let mut keys = Vec::new();
+        // The key of the last repeat, unless an item has followed it.
+        let mut last_repeat = None;
         let mut bytes = 0;
         let mut skipped_entries = 0;
         let mut skipped_bytes = 0;
@@ -82,21 +95,27 @@ impl<T> Page<T> {
             if is_full && filter.is_none() {
                 break;
             }
-            let (item, size) = decode(&key, &value)?;
+            let Decoded { item, size, is_repeat } = decode(&key, &value)?;
             if filter.as_mut().is_none_or(|keep| keep(&item)) {
                 if is_full {
                     break;
                 }
-                items.push(item);
-                bytes += key.len() + size;
-                keys.push(key);
+                if is_repeat {
+                    bytes += REPEAT_WEIGHT * (key.len() + size);
+                    last_repeat = Some(key);
+                } else {
+                    bytes += key.len() + size;
+                    items.push(item);
+                    keys.push(key);
+                    last_repeat = None;
+                }
                 continue;
             }
             skipped_entries += 1;
             skipped_bytes += key.len() + size;
             if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
                 assert!(
-                    !items.is_empty(),
+                    !items.is_empty() || last_repeat.is_some(),
                     "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
                     name.0
                 );
@@ -106,10 +125,11 @@ impl<T> Page<T> {
 
         // The loop has stopped before the last entry. If the page has a fixed end, it has grown too large to reach
         // that end. Split it: return the first half, and leave the rest to the next page.
-        if until.is_some() {
+        if until.is_some() && items.len() > 1 {
             items.truncate(items.len().div_ceil(2));
+            last_repeat = None;
         }
-        let last_key = &keys[items.len() - 1];
+        let last_key = last_repeat.as_ref().unwrap_or_else(|| &keys[items.len() - 1]);
         let next = name.strip(last_key).map(hex);
         Ok(Self { items, next })
     }

@@ -7,7 +7,7 @@ use crate::codec::{Codec, Raw};
 use crate::error::Result;
 use crate::host::{Order, Parts};
 use crate::store::cursor::{Bounds, Cursor};
-use crate::store::page::Filter;
+use crate::store::page::{Decoded, Filter};
 use crate::store::row_versions::RowVersions;
 use crate::store::{Key, Name, Page, Store};
 
@@ -122,8 +122,8 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     ) -> Result<Page<(K, V)>> {
         let Self { cursor, name, versions, .. } = self;
         Page::read(cursor, name, after, limit, until, filter, |key, value| {
-            let entry = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
-            Ok((entry, value.len()))
+            let item = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
+            Ok(Decoded { item, size: value.len(), is_repeat: false })
         })
     }
 }

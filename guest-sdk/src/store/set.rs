@@ -7,6 +7,7 @@ use crate::codec::Raw;
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::range::SetRange;
 use crate::store::stored::Stored;
@@ -62,6 +63,13 @@ impl<K> Set<K> {
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         Self { map: Map::new(name) }
+    }
+
+    /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.map.declaration.allows_edits = false;
+        self
     }
 
     /// Creates a view of the keys of a different kind of collection.
@@ -201,6 +209,10 @@ handle!(Set<K>, |this| this.map.declaration);
 impl<K: Key, M: Module> Collection<M> for Set<K> {
     fn name(&self) -> &'static str {
         self.map.name().0
+    }
+
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

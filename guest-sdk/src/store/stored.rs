@@ -6,6 +6,8 @@
 //! - [`describe`]: which collections are there, and with which types?
 //! - [`rewrite_values`]: what becomes of these values if they are decoded and encoded again?
 //! - [`show_key`]: what are the types and values of this key's fields?
+//!
+//! The admin API also uses the first answer, to show the collections to operators.
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -14,9 +16,10 @@ use crate::codec::time::as_stored;
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
+use crate::store::correction::allows_edits;
 use crate::store::row_versions::{RowVersions, with_version};
 use crate::store::stored_type::quoted;
-use crate::store::{Key, Name};
+use crate::store::{Key, Name, TableIndex};
 
 /// The length that stands for an unreadable value in the response of [`rewrite_values`].
 const UNREADABLE: u32 = u32::MAX;
@@ -44,12 +47,32 @@ pub struct Stored {
     /// this byte between the collection's name and the row's key.
     row_marker: Option<u8>,
     decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
+    /// Returns the types of the parts of a key. For an index, these are the types of its field.
+    key_types: fn() -> Vec<String>,
+    /// Only an index has this.
+    index: Option<IndexOptions>,
     /// Returns the name of the codec and the description of the type. `None` for raw bytes.
     describe_value: fn() -> Option<(&'static str, String)>,
     /// Decodes a value, and encodes it again.
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     /// The versions that a stored row can have, and the upgrades between them.
     versions: RowVersions,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct IndexOptions {
+    table: &'static str,
+    is_unique: bool,
+    is_staged: bool,
+}
+
+impl IndexOptions {
+    /// Returns the field of the description, with a comma before it.
+    fn describe(self) -> String {
+        let Self { is_unique, is_staged, .. } = self;
+        let table = quoted(self.table);
+        format!(r#","index":{{"table":{table},"unique":{is_unique},"staged":{is_staged}}}"#)
+    }
 }
 
 impl Stored {
@@ -63,6 +86,8 @@ impl Stored {
             kind,
             row_marker: None,
             decode_key: fields_of::<K>,
+            key_types: K::__types,
+            index: None,
             describe_value: C::__describe,
             rewrite,
             versions: RowVersions::PLAIN,
@@ -72,6 +97,16 @@ impl Stored {
     /// As [`Stored::new`], for a collection without values.
     pub(super) fn of_keys<K: Key>(name: &'static str, kind: &'static str) -> Self {
         Self::new::<K, (), Raw>(name, kind)
+    }
+
+    pub(super) fn of_index<K, V>(table: &'static str, index: &dyn TableIndex<K, V>) -> Self {
+        let options =
+            IndexOptions { table, is_unique: index.is_unique(), is_staged: index.is_staged() };
+        Self {
+            key_types: index.field_types(),
+            index: Some(options),
+            ..Self::of_keys::<()>(index.name(), "index")
+        }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -104,14 +139,18 @@ impl Stored {
         Some(with_version(self.versions.newest(), (self.rewrite)(&upgraded)?))
     }
 
-    fn describe(&self) -> String {
+    /// `allows_edits` says whether operators may correct the collection.
+    fn describe(&self, allows_edits: bool) -> String {
         let (codec, value) = (self.describe_value)().unwrap_or_else(|| ("raw", quoted("bytes")));
         let rows = self.row_marker.map(|byte| byte.to_string()).unwrap_or_default();
         let name = quoted(self.name);
         let kind = self.kind;
         let versions = self.versions.describe();
+        let key: Vec<_> = (self.key_types)().iter().map(|name| quoted(name)).collect();
+        let key = key.join(",");
+        let index = self.index.map(IndexOptions::describe).unwrap_or_default();
         format!(
-            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","value":{value}{versions}}}"#
+            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","key":[{key}],"edits":{allows_edits},"value":{value}{versions}{index}}}"#
         )
     }
 
@@ -162,6 +201,13 @@ fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
     Some(fields)
 }
 
+/// Returns the types of the fields of an encoded key, such as `string,u32`, or `None` if it is not a `K`. A timestamp
+/// counts as a `u64`, because operators write it as one.
+pub fn key_types<K: Key>(key: &[u8]) -> Option<String> {
+    let types: Vec<_> = fields_of::<K>(key)?.iter().map(|field| field.kind).collect();
+    Some(types.join(",").replace("timestamp", "u64"))
+}
+
 /// Shows several fields as a tuple, and a single one as it is.
 fn joined<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     match &fields.collect::<Vec<_>>()[..] {
@@ -176,7 +222,13 @@ fn all<M: Module>() -> Vec<Stored> {
 
 /// Returns the JSON that describes all collections of the module.
 pub(crate) fn describe<M: Module>() -> Vec<u8> {
-    let collections: Vec<_> = all::<M>().iter().map(Stored::describe).collect();
+    let mut collections = Vec::new();
+    for collection in M::COLLECTIONS {
+        for stored in collection.stored() {
+            let is_index = stored.index.is_some();
+            collections.push(stored.describe(!is_index && allows_edits::<M>(*collection)));
+        }
+    }
     let collections = collections.join(",");
     let dropped: Vec<_> = M::DROPPED.iter().map(|path| quoted(path)).collect();
     let dropped = dropped.join(",");

@@ -12,16 +12,16 @@ use crate::context::{Context, ReadContext};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::host::KEY_BYTES_MAX;
 use crate::module::Module;
-use crate::store::atomic::{Writes, atomically};
+use crate::store::atomic::atomically;
 use crate::store::cursor::Bounds;
+use crate::store::index_entry::EntryChanges;
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed as _;
 use crate::store::table_index::assert_readable;
 use crate::store::{
     AnyUpgrade, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Sequence, TableIndex,
-    check_key, duplicates, handle,
+    handle,
 };
 
 /// A map with indexes, which always match its entries.
@@ -94,6 +94,13 @@ impl<K, V, C> Table<K, V, C> {
         indexes: &'static [&'static dyn TableIndex<K, V>],
     ) -> Self {
         Self { entries: Map::new(name), indexes, rows_per_step: u32::MAX }
+    }
+
+    /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.entries.declaration.allows_edits = false;
+        self
     }
 
     /// Limits the number of rows that one step converts or indexes in the background. By default, a step visits up to
@@ -183,8 +190,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.replace(cx, key, None)
     }
 
-    /// Sets or removes a row, with its entries in all indexes. The writes are collected and checked first, and then
-    /// applied together, so an error changes nothing.
+    /// Sets or removes a row, with its entries in all indexes. All checks come before the first write, so an error
+    /// changes nothing.
     fn replace<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, new: Option<&V>) -> Result<()> {
         let name = self.entries.name();
         let stored_key = name.key(key);
@@ -200,46 +207,16 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let encoded = new.map(encode).transpose()?;
         let (new_bytes, new_row) = encoded.unzip();
 
-        let mut writes = Writes::default();
-        // A staged unique index cannot refuse duplicates. Instead it stores a *note* for each field that several rows
-        // share (`duplicates.rs`). These are the notes that this write may change.
-        let mut note_keys = Vec::new();
+        let mut changes = EntryChanges::default();
         for index in self.indexes {
-            let old_entry = old_row.as_ref().and_then(|row| index.entry(row_key, row));
-            let new_entry = new_row.as_ref().and_then(|row| index.entry(row_key, row));
-            if let Some(entry) = &new_entry {
-                check_key(&entry.stored)?;
-                entry.check_unique(cx.store())?;
-            }
-            if old_entry == new_entry {
-                continue;
-            }
-            for entry in old_entry.iter().chain(&new_entry) {
-                if let Some(note) = entry.note_key() {
-                    note_keys.push(note);
-                }
-            }
-            // A row may be older than a staged index, and have a field that is too long for it. Such an entry was
-            // never stored, and deleting it would fail.
-            if let Some(entry) = old_entry
-                && entry.stored.len() <= KEY_BYTES_MAX
-            {
-                writes.delete(entry.stored)?;
-            }
-            if let Some(entry) = new_entry {
-                let is_decodable = index.row_key(&entry.stored) == Some(row_key);
-                if !is_decodable {
-                    return Err(Name(entry.index).unreadable_key());
-                }
-                writes.put(entry.stored, Vec::new())?;
-            }
+            changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
         }
+        // The row goes first, because the store may still refuse its size.
         match new_bytes {
-            Some(bytes) => writes.put(stored_key, bytes)?,
-            None => writes.delete(stored_key)?,
+            Some(bytes) => cx.store_mut().put(&stored_key, &bytes)?,
+            None => cx.store_mut().delete(&stored_key)?,
         }
-        writes.apply(cx);
-        note_keys.iter().try_for_each(|note| duplicates::update_note(cx, note))
+        changes.apply(cx)
     }
 
     /// Returns all entries, in order of their keys.
@@ -337,6 +314,20 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.rows(cx, index, Bounds::of_prefix(Name(index.name()), first))
     }
 
+    /// Returns the entries whose field in `index` begins with `start`, in order of fields and then keys.
+    /// [`words`](crate::words) has an example.
+    ///
+    /// # Panics
+    /// If the table does not list the index.
+    pub fn search<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        index: &Index<String, K, V>,
+        start: &str,
+    ) -> Rows<'a, K, V, C> {
+        self.rows(cx, index, Bounds::starting_with(Name(index.name()), start))
+    }
+
     /// Returns the rows for the entries of `index` in `bounds`. Panics if the module may not read the index.
     fn rows<'a, I: Key>(
         &self,
@@ -353,7 +344,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             panic!("the table {:?} lacks the index {name:?}", table.0)
         };
         assert_readable(*listed);
-        Rows::new::<I>(cx.store_for(&self.entries.declaration), &self.entries, Name(name), bounds)
+        Rows::new(cx.store_for(&self.entries.declaration), &self.entries, *listed, bounds)
     }
 
     /// Converts the values that another version of the module stored as type `W`, and rebuilds the

@@ -9,7 +9,7 @@
 //! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
 //! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
 //! began, because commands write new rows in their final form. The record says that the work is done only
-//! after the last stage.
+//! after the last stage. Before the first stage, it clears what earlier totals have left behind (`leftovers.rs`).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::store::cursor::{after, past};
 use crate::store::row_versions::{split_version, with_version};
 use crate::store::stored_type::quoted;
 use crate::store::table_record::TableRecord;
-use crate::store::{Key, Name, Store, Table, TableIndex, duplicates};
+use crate::store::{Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
 /// Prefix of the timer. The name of the table follows. The payload is a [`Position`].
 pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
@@ -141,6 +141,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
         let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
         record.write(cx, table)?;
+        for index in self.filling_indexes(&record) {
+            leftovers::begin_clearing(cx, index)?;
+        }
         if record.has_work() {
             self.continue_later(cx, &Position::default());
         }
@@ -161,6 +164,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let position = Position::decode(payload).unwrap_or_default();
         let mut step =
             Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
+        for index in self.filling_indexes(&step.record) {
+            if !leftovers::continue_clearing(cx, Name(index.name()), &mut step.budget)? {
+                self.continue_later(cx, &step.position);
+                return Ok(false);
+            }
+        }
         while let Some(stage) = stages.get(step.position.stage as usize) {
             if self.run_stage(cx, stage, &mut step)? == StageProgress::Paused {
                 step.record.write(cx, table)?;
@@ -257,7 +266,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             }
             Stage::Rows => {
                 step.record.done += 1;
-                self.update_row(cx, key, value, &step.record)
+                self.update_row(cx, key, value, &step.record, &mut step.budget)
             }
         }
     }
@@ -271,6 +280,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         key: &[u8],
         value: &[u8],
         record: &TableRecord,
+        budget: &mut Budget,
     ) -> Result<()> {
         let table = self.entries.name();
         let is_old = record.is_converting() && split_version(value).version != record.newest;
@@ -288,7 +298,11 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         }
         for index in self.filling_indexes(record) {
             let row_key = &key[table.0.len() + 1..];
-            if let Some(entry) = index.entry(row_key, &row) {
+            let entries = index.entries(row_key, &row);
+            // The cost of a row includes one entry.
+            budget.spend_entries(entries.len().saturating_sub(1));
+            for entry in entries {
+                budget.spend_entries(entry.changed_totals());
                 entry.fill(cx, || self.row_text(key))?;
             }
         }

@@ -1,26 +1,28 @@
 //! The indexes of a table, and the iterator that reads rows through an index.
 //!
-//! An index has one entry for each row. Its key is `INDEX 0 FIELD ROW_KEY`, and its value is empty. So
-//! a scan of the index returns the keys of the rows in the order of their fields. The `0` is a zero byte.
+//! An index has an *entry* for each field of a row (`index_entry.rs`). Its key is `INDEX 0 FIELD ROW_KEY`, where `0` is a
+//! zero byte. So a scan of the index returns the keys of the rows in the order of their fields.
 //!
-//! A *staged* index is filled in the background, and cannot be read until a later deployment. It is incomplete, so it
-//! cannot refuse duplicates. If it is unique, it stores a *note* for each field that several rows share
-//! (`duplicates.rs`).
+//! A row with several fields can have several entries in one range. It is returned at the smallest of them, and the
+//! others are *repeats*, which are skipped.
+//!
+//! A *staged* index is filled in the background, and cannot be read until a later deployment.
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
 use crate::codec::{Codec, Malformed};
-use crate::context::{Context, ReadContext};
+use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
-use crate::module::Module;
-use crate::store::cursor::{Bounds, Cursor, past};
-use crate::store::page::Filter;
+use crate::store::cursor::{Bounds, Cursor};
+use crate::store::index_entry::IndexEntry;
+use crate::store::page::{Decoded, Filter};
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed;
-use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, duplicates, handle};
+use crate::store::totals::{TotalsKind, is_value_of_entry};
+use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, handle};
 
 /// Finds the rows of a [`Table`](crate::Table) by a field of their values.
 ///
@@ -30,8 +32,17 @@ pub struct Index<I, K, V> {
     name: &'static str,
     is_unique: bool,
     is_staged: bool,
-    field: fn(&V) -> Option<I>,
+    fields: FieldFunction<I, V>,
+    totals: Option<TotalsKind>,
+    /// Returns the amount that a row adds to the sum.
+    amount: fn(&V) -> i128,
     entries: Set<(I, K)>,
+}
+
+/// The author's function, which takes the fields from a row.
+enum FieldFunction<I, V> {
+    One(fn(&V) -> Option<I>),
+    Each(fn(&V) -> Vec<I>),
 }
 
 /// An [`Index`] with any type of field.
@@ -45,9 +56,30 @@ pub trait TableIndex<K, V>: Sealed {
     #[doc(hidden)]
     fn is_staged(&self) -> bool;
 
-    /// Returns the entry for the row with this encoded key, if the row belongs in the index.
+    /// Returns true if a row can have several entries.
     #[doc(hidden)]
-    fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry>;
+    fn is_each(&self) -> bool;
+
+    #[doc(hidden)]
+    fn totals_kind(&self) -> Option<TotalsKind>;
+
+    /// Returns the entries for the row with this encoded key. They are sorted and distinct.
+    #[doc(hidden)]
+    fn entries(&self, key: &[u8], value: &V) -> Vec<IndexEntry>;
+
+    /// Returns true if the row of the entry `stored` has a smaller entry, in a range that begins at `start`.
+    #[doc(hidden)]
+    fn is_repeat(&self, stored: &[u8], start: &[u8], value: &V) -> bool {
+        if !self.is_each() {
+            return false;
+        }
+        let entries = self.entries(self.row_key(stored).unwrap_or_default(), value);
+        entries.iter().any(|entry| (start..stored).contains(&entry.stored.as_slice()))
+    }
+
+    /// Returns the function that names the types of the field's parts.
+    #[doc(hidden)]
+    fn field_types(&self) -> fn() -> Vec<String>;
 
     /// Returns the encoded key of the row in a stored entry.
     #[doc(hidden)]
@@ -58,88 +90,6 @@ pub trait TableIndex<K, V>: Sealed {
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 }
 
-/// The entry of an index for one row.
-#[derive(Debug, PartialEq, Eq)]
-pub struct IndexEntry {
-    /// The name of the index.
-    pub(super) index: &'static str,
-    /// The stored key of the entry.
-    pub(super) stored: Vec<u8>,
-    /// Length of `stored` without the key of the row. `None` if the index is not unique.
-    unique_bytes: Option<usize>,
-    is_staged: bool,
-}
-
-impl IndexEntry {
-    /// In a unique index, returns the prefix that this entry would share with a duplicate.
-    fn unique_field(&self) -> Option<&[u8]> {
-        self.unique_bytes.map(|bytes| &self.stored[..bytes])
-    }
-
-    /// Returns the key of the note for this field, if the index is unique and staged, and the key is not too long.
-    pub(super) fn note_key(&self) -> Option<Vec<u8>> {
-        if !self.is_staged {
-            return None;
-        }
-        duplicates::note_key(self.unique_field()?)
-    }
-
-    /// Fails if the index refuses duplicates, and another row has the same field.
-    pub(super) fn check_unique(&self, store: Store<'_>) -> Result<()> {
-        let Some(field) = self.unique_field() else { return Ok(()) };
-        if self.note_key().is_some() {
-            // A staged index accepts the duplicate, and keeps a note.
-            return Ok(());
-        }
-        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
-        let max_bytes = 0;
-        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
-        let is_free_or_own = found.iter().all(|(stored, _)| *stored == self.stored);
-        if is_free_or_own {
-            return Ok(());
-        }
-        let message = format!("another entry has the same field in {}", self.index);
-        Err(Error::reserved(Error::NOT_UNIQUE, message))
-    }
-
-    pub(super) fn is_stored(&self, store: Store<'_>) -> bool {
-        matches!(store.get(&self.stored), Ok(Some(_)))
-    }
-
-    /// Adds the entry of an existing row, if the index lacks it. An error tells the operator which row to fix, with the
-    /// text that `show_row_key` returns.
-    pub(super) fn fill<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        show_row_key: impl FnOnce() -> String,
-    ) -> Result<()> {
-        self.add_if_missing(cx).map_err(|error| {
-            let cause = match error.code() {
-                Error::NOT_UNIQUE => "two rows have the same field",
-                _ => "the field of a row is too long",
-            };
-            let index = self.index;
-            let key = show_row_key();
-            // Operators see only the first 200 characters, so the key comes last.
-            let message = format!(
-                "cannot fill the index {index}: {cause}. Change the index, or first fix the row {key}"
-            );
-            Error::reserved(error.code(), message)
-        })
-    }
-
-    fn add_if_missing<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
-        self.check_unique(cx.store())?;
-        if !self.is_stored(cx.store()) {
-            cx.store_mut().put(&self.stored, b"")?;
-        }
-        if let Some(note) = self.note_key() {
-            duplicates::update_note(cx, &note)?;
-        }
-        Ok(())
-    }
-}
-
 impl<I, K, V> Index<I, K, V> {
     /// Creates an index. `field` returns the field of a value, or `None` to leave its row out of the index.
     /// It gets the value as it is read from the table, and must depend on nothing else.
@@ -148,7 +98,7 @@ impl<I, K, V> Index<I, K, V> {
     /// As [`Table::new`](crate::Table::new).
     #[track_caller]
     pub const fn new(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: false, is_staged: false, field, entries: Set::new(name) }
+        Self::declare(name, FieldFunction::One(field))
     }
 
     /// Creates an index that refuses a second row with the same field.
@@ -157,15 +107,99 @@ impl<I, K, V> Index<I, K, V> {
     /// As [`Table::new`](crate::Table::new).
     #[track_caller]
     pub const fn unique(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: true, is_staged: false, field, entries: Set::new(name) }
+        let mut index = Self::new(name, field);
+        index.is_unique = true;
+        index
+    }
+
+    /// Creates an index in which a row has several fields, such as its tags or the [`words`](crate::words) of a text.
+    /// Equal fields count once. A write fails with [`Error::VALUE_TOO_LARGE`] if the row has more than 256.
+    ///
+    /// # Panics
+    /// As [`Table::new`](crate::Table::new).
+    #[track_caller]
+    pub const fn each(name: &'static str, fields: fn(&V) -> Vec<I>) -> Self {
+        Self::declare(name, FieldFunction::Each(fields))
+    }
+
+    /// As [`Index::each`], but the index refuses a row that shares a field with another row.
+    ///
+    /// # Panics
+    /// As [`Table::new`](crate::Table::new).
+    #[track_caller]
+    pub const fn each_unique(name: &'static str, fields: fn(&V) -> Vec<I>) -> Self {
+        let mut index = Self::each(name, fields);
+        index.is_unique = true;
+        index
+    }
+
+    #[track_caller]
+    const fn declare(name: &'static str, fields: FieldFunction<I, V>) -> Self {
+        Self {
+            name,
+            is_unique: false,
+            is_staged: false,
+            fields,
+            totals: None,
+            amount: |_| 0,
+            entries: Set::new(name),
+        }
+    }
+
+    /// Keeps the number of rows for each field, which [`Index::totals`] returns.
+    #[must_use]
+    #[track_caller]
+    pub const fn with_count(self) -> Self {
+        let kind = self.totals_or_count();
+        self.with_totals(kind)
+    }
+
+    /// As [`Index::with_count`], and also keeps the sum of `amount`, which must depend only on the row. A write fails
+    /// with [`Error::NOT_ENCODABLE`] if the amount fits neither `i64` nor `u64`.
+    #[must_use]
+    #[track_caller]
+    pub const fn with_sum(mut self, amount: fn(&V) -> i128) -> Self {
+        let kind = TotalsKind { has_sum: true, ..self.totals_or_count() };
+        self.amount = amount;
+        self.with_totals(kind)
+    }
+
+    /// As [`Index::with_count`], and also keeps the totals for ranges of fields, which [`Index::totals_in`] returns.
+    /// A changed entry then writes up to seven totals instead of one.
+    #[must_use]
+    #[track_caller]
+    pub const fn with_ranges(self) -> Self {
+        let kind = TotalsKind { has_ranges: true, ..self.totals_or_count() };
+        self.with_totals(kind)
+    }
+
+    /// Returns a new handle, which the module must list itself (`declaration.rs`). Otherwise it could read totals that
+    /// the listed index does not keep, and get zero.
+    #[track_caller]
+    const fn with_totals(mut self, kind: TotalsKind) -> Self {
+        self.totals = Some(kind);
+        self.entries = Set::new(self.name);
+        self
+    }
+
+    const fn totals_or_count(&self) -> TotalsKind {
+        match self.totals {
+            Some(kind) => kind,
+            None => TotalsKind::COUNT,
+        }
     }
 
     /// Fills the index in the background, so that a large table gets it without a pause. A staged index cannot be read,
     /// and accepts duplicates. Remove this call in the next deployment, which then uses the index.
     #[must_use]
+    #[track_caller]
     pub const fn staged(mut self) -> Self {
         self.is_staged = true;
-        self
+        match self.totals {
+            // With a new handle, the module cannot read the incomplete totals through the original one.
+            Some(kind) => self.with_totals(kind),
+            None => self,
+        }
     }
 }
 
@@ -189,7 +223,8 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         self.keys(cx, field).next().transpose()
     }
 
-    /// Returns the fields in `bounds`, each with the key of its row, in order. Reads no values.
+    /// Returns the fields in `bounds`, each with the key of its row, in order. Reads no values. A row with several
+    /// fields in `bounds` appears with each of them.
     pub fn range<'a>(
         &self,
         cx: &'a ReadContext<'_>,
@@ -221,12 +256,51 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
         self.is_staged
     }
 
-    fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry> {
-        let field = (self.field)(value)?;
-        let mut stored = Name(self.name).key(&field);
-        let unique_bytes = if self.is_unique { Some(stored.len()) } else { None };
-        stored.extend_from_slice(key);
-        Some(IndexEntry { index: self.name, stored, unique_bytes, is_staged: self.is_staged })
+    fn is_each(&self) -> bool {
+        matches!(self.fields, FieldFunction::Each(_))
+    }
+
+    fn totals_kind(&self) -> Option<TotalsKind> {
+        self.totals
+    }
+
+    fn entries(&self, key: &[u8], value: &V) -> Vec<IndexEntry> {
+        let name = Name(self.name);
+        // `start` has the name of the index and the field.
+        let to_entry = |start: Vec<u8>, fields_of_row: usize, amount: i128| {
+            let field_bytes = start.len() - self.name.len() - 1;
+            let mut stored = start;
+            stored.extend_from_slice(key);
+            IndexEntry {
+                index: self.name,
+                stored,
+                field_bytes,
+                fields_of_row,
+                amount,
+                is_unique: self.is_unique,
+                is_staged: self.is_staged,
+                totals: self.totals,
+            }
+        };
+        match self.fields {
+            FieldFunction::One(field) => match field(value) {
+                Some(field) => vec![to_entry(name.key(&field), 1, (self.amount)(value))],
+                None => Vec::new(),
+            },
+            FieldFunction::Each(fields) => {
+                let mut starts = Vec::new();
+                for field in fields(value) {
+                    insert_sorted(&mut starts, name.key(&field));
+                }
+                let count = starts.len();
+                let amount = if count > 0 { (self.amount)(value) } else { 0 };
+                starts.into_iter().map(|start| to_entry(start, count, amount)).collect()
+            }
+        }
+    }
+
+    fn field_types(&self) -> fn() -> Vec<String> {
+        I::__types
     }
 
     fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]> {
@@ -234,9 +308,18 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        let checked = self.entries.check_entry(key, value)?;
+        // A set has no values. The value of an entry is compared with its row instead (`table_repair.rs`).
+        let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
+        let checked = self.entries.check_entry(key, unexpected_value)?;
         // A staged index may still have entries of another type. They are harmless: the background work removes them.
         Some(if self.is_staged { Ok(()) } else { checked })
+    }
+}
+
+/// Adds a key to a sorted list, unless the list has it. This is less code in a module than a sort.
+fn insert_sorted(keys: &mut Vec<Vec<u8>>, key: Vec<u8>) {
+    if let Err(position) = keys.binary_search(&key) {
+        keys.insert(position, key);
     }
 }
 
@@ -247,7 +330,8 @@ fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
     Some(rest)
 }
 
-/// Iterator over rows of a [`Table`](crate::Table), in the order of an [`Index`].
+/// Iterator over rows of a [`Table`](crate::Table), in the order of an [`Index`]. A row with several fields in the range
+/// comes once, at the smallest of them.
 ///
 /// It has the costs and errors of a [`Range`](crate::Range). It borrows the context, so a loop cannot move a row
 /// and meet it again. To change rows, collect them first.
@@ -267,47 +351,44 @@ fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
 /// ```
 pub struct Rows<'a, K, V, C> {
     cursor: Cursor<'a>,
-    reader: RowReader<'a>,
+    reader: RowReader<'a, K, V>,
     types: PhantomData<(K, V, C)>,
 }
 
 /// Reads the rows for the entries of an index.
-struct RowReader<'a> {
+struct RowReader<'a, K, V> {
     store: Store<'a>,
     table: Name,
     versions: RowVersions,
-    index: Name,
-    /// The function [`row_key`] for the type of the index's field.
-    row_key: fn(Name, &[u8]) -> Option<&[u8]>,
+    index: &'a dyn TableIndex<K, V>,
+    /// The stored key at which the whole range begins, whichever page is read.
+    start: Vec<u8>,
 }
 
-impl RowReader<'_> {
-    /// Returns the row to which an index entry points, and the size of its stored value in bytes.
-    fn read<K: Key, V, C: Codec<V>>(&self, entry: &[u8]) -> Result<((K, V), usize)> {
-        let stale = || Error::malformed_state(self.index.0, &Malformed::new("an entry has no row"));
-        let key = (self.row_key)(self.index, entry).ok_or_else(stale)?;
-        let stored = [&self.table.prefix(), key].concat();
-        let value = self.store.get(&stored)?.ok_or_else(stale)?;
-        let row =
-            (self.table.decode_key(&stored)?, self.versions.decode::<V, C>(self.table, &value)?);
-        Ok((row, value.len()))
+impl<K: Key, V> RowReader<'_, K, V> {
+    /// Returns the row to which an index entry points.
+    fn read<C: Codec<V>>(&self, entry: &[u8]) -> Result<Decoded<(K, V)>> {
+        let index = self.index;
+        let stale = || Error::malformed_state(index.name(), &Malformed::new("an entry has no row"));
+        let row_key = index.row_key(entry).ok_or_else(stale)?;
+        let stored = [&self.table.prefix(), row_key].concat();
+        let bytes = self.store.get(&stored)?.ok_or_else(stale)?;
+        let key = self.table.decode_key::<K>(&stored)?;
+        let value = self.versions.decode::<V, C>(self.table, &bytes)?;
+        let is_repeat = index.is_repeat(entry, &self.start, &value);
+        Ok(Decoded { item: (key, value), size: bytes.len(), is_repeat })
     }
 }
 
 impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
-    pub(super) fn new<I: Key>(
+    pub(super) fn new(
         store: Store<'a>,
         rows: &Map<K, V, C>,
-        index: Name,
+        index: &'a dyn TableIndex<K, V>,
         bounds: Bounds,
     ) -> Self {
-        let reader = RowReader {
-            store,
-            table: rows.name(),
-            versions: rows.versions,
-            index,
-            row_key: row_key::<I>,
-        };
+        let start = bounds.start.clone();
+        let reader = RowReader { store, table: rows.name(), versions: rows.versions, index, start };
         Self { cursor: Cursor::new(store, bounds, Parts::Keys), reader, types: PhantomData }
     }
 
@@ -374,9 +455,8 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
         filter: Filter<'_, (K, V)>,
     ) -> Result<Page<(K, V)>> {
         let Self { cursor, reader, .. } = self;
-        Page::read(cursor, reader.index, after, limit, until, filter, |entry, _| {
-            reader.read::<K, V, C>(entry)
-        })
+        let index = Name(reader.index.name());
+        Page::read(cursor, index, after, limit, until, filter, |entry, _| reader.read::<C>(entry))
     }
 }
 
@@ -384,13 +464,19 @@ impl<K: Key, V, C: Codec<V>> Iterator for Rows<'_, K, V, C> {
     type Item = Result<(K, V)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.cursor.next().transpose()?;
-        Some(entry.and_then(|(entry, _)| self.reader.read::<K, V, C>(&entry)).map(|(row, _)| row))
+        loop {
+            let entry = self.cursor.next().transpose()?;
+            match entry.and_then(|(entry, _)| self.reader.read::<C>(&entry)) {
+                Ok(row) if row.is_repeat => {}
+                Ok(row) => return Some(Ok(row.item)),
+                Err(error) => return Some(Err(error)),
+            }
+        }
     }
 }
 
 impl<K, V, C> fmt::Debug for Rows<'_, K, V, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rows").field("by", &self.reader.index.0).finish_non_exhaustive()
+        f.debug_struct("Rows").field("by", &self.reader.index.name()).finish_non_exhaustive()
     }
 }

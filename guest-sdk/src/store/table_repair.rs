@@ -2,6 +2,7 @@
 //! module may have lacked an index, or computed its field differently.
 //!
 //! A *repair* first removes the *stale* index entries, which match no row, and then adds the missing ones.
+//! An entry with a wrong amount for the index's totals counts as missing.
 //! Commands wait while a deployment runs the repair, which takes long for a large table. So if the previous version had
 //! the same indexes, the deployment only checks samples of such a table. A timer then repairs it while commands run.
 //!
@@ -17,19 +18,23 @@ use crate::log;
 use crate::module::{Module, Timer};
 use crate::store::activation::{IndexDescription, PreviousIndexes, unfinished};
 use crate::store::budget::{Budget, visit};
+use crate::store::correction::Correctable;
 use crate::store::cursor::{Bounds, Cursor};
 use crate::store::declaration::Declaration;
+use crate::store::index_entry::{IndexEntry, delete_entry, position_of_entry};
 use crate::store::migration::each_entry;
 use crate::store::stored::Stored;
 use crate::store::table_background::BACKGROUND_TIMER;
-use crate::store::table_index::IndexEntry;
 use crate::store::table_record::TableRecord;
-use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates};
+use crate::store::totals::{TOTALS, TotalsKind};
+use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
 /// A table is large if its rows exceed this budget: 4096 rows or 1 MiB at most.
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
 /// Sample from each end of a large table, and of each index: at most 128 entries.
 const SAMPLE: Budget = Budget::new(32 << 10);
+/// Computing one of the several fields of a row costs this many bytes of the budget.
+const FIELD_BYTES: usize = 64;
 /// Prefix of the timer that repairs a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
 const REPAIR_TIMER: &[u8] = b"\0repair\0";
@@ -51,7 +56,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
     /// Returns the description by which two versions of the module recognise the same index.
     pub(super) fn describe(&self, index: &dyn TableIndex<K, V>) -> IndexDescription {
-        (self.entries.name().0.into(), index.name().into(), index.is_unique())
+        let mut table = self.entries.name().0.to_owned();
+        if let Some(kind) = index.totals_kind() {
+            table.push('\0');
+            table.push_str(kind.label());
+        }
+        (table, index.name().into(), index.is_unique())
     }
 
     /// Returns true if the previous version has kept all readable indexes up to date.
@@ -91,6 +101,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         visit(cx, table, from, budget, |cx, stored, value, budget| {
             for entry in self.index_entries(stored, value) {
                 budget.spend(entry.stored.len());
+                budget.spend_entries(entry.changed_totals());
                 entry.fill(cx, || self.row_text(stored))?;
             }
             Ok(())
@@ -106,12 +117,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Result<()> {
-        // An index entry has no value. So a key with a value belongs to another collection of the same name.
-        if !value.is_empty() {
-            return Err(name_is_taken(index.name()));
-        }
+        let name = Name(index.name());
+        leftovers::check_value_of_entry(name, value)?;
         if self.is_stale(cx.store(), index, stored, budget) {
-            cx.store_mut().delete(stored)?;
+            let totals = index.totals_kind();
+            budget.spend_entries(totals.map_or(0, TotalsKind::levels));
+            delete_entry(cx.store_mut().host, name, totals, stored);
         }
         Ok(())
     }
@@ -152,6 +163,20 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             if previous.is_filling(name) && self.is_large(store)? {
                 let message = format!("the active module is still filling the index {name}");
                 return Err(Error::reserved(Error::WORK_PENDING, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if an index gains totals, and a rollback to the previous version would then be refused.
+    fn check_new_totals(&self, previous: &PreviousIndexes) -> Result<()> {
+        for index in self.indexes {
+            let name = index.name();
+            if index.totals_kind().is_some() && previous.prevents_totals(name) {
+                let message = format!(
+                    "the index {name} gains totals, which the library of the active module cannot read after a rollback: give the index a new name"
+                );
+                return Err(Error::reserved(Error::MALFORMED_STATE, message));
             }
         }
         Ok(())
@@ -257,7 +282,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Vec::new();
         };
         let key = &stored[name.0.len() + 1..];
-        self.readable_indexes().filter_map(|index| index.entry(key, &value)).collect()
+        self.readable_indexes().flat_map(|index| index.entries(key, &value)).collect()
     }
 
     /// Returns true if this index entry matches no row. A row that cannot be decoded keeps its entries.
@@ -274,13 +299,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         };
         budget.spend(row.len());
         let Ok(row) = self.entries.decode(&row) else { return false };
-        index.entry(key, &row).is_none_or(|entry| entry.stored != stored)
+        let entries = index.entries(key, &row);
+        if index.is_each() {
+            budget.spend_exactly(entries.len() * FIELD_BYTES);
+        }
+        position_of_entry(&entries, stored).is_none()
     }
-}
-
-fn name_is_taken(index: &str) -> Error {
-    let message = format!("the index {index} has the name of another collection: rename the index");
-    Error::reserved(Error::MALFORMED_STATE, message)
 }
 
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
@@ -293,9 +317,14 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             || self.indexes.iter().any(|index| index.declaration() == *handle)
     }
 
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
+    }
+
     fn stored(&self) -> Vec<Stored> {
-        let indexes = self.indexes.iter().map(|index| Stored::of_keys::<()>(index.name(), "index"));
-        let rows = Stored::new::<K, V, C>(self.entries.name().0, "map");
+        let table = self.entries.name().0;
+        let indexes = self.indexes.iter().map(|index| Stored::of_index(table, *index));
+        let rows = Stored::new::<K, V, C>(table, "map");
         [rows.with_versions(self.entries.versions)].into_iter().chain(indexes).collect()
     }
 
@@ -374,11 +403,23 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         if from.is_empty() {
             self.check_row_versions(cx.store())?;
             self.check_staging(cx.store(), previous)?;
+            self.check_new_totals(previous)?;
             if self.had_same_indexes(previous)
                 && self.is_large(cx.store())?
                 && self.samples_match(cx.store())?
             {
                 return Ok(None);
+            }
+            for index in self.readable_indexes() {
+                if !previous.kept(&self.describe(index)) {
+                    leftovers::begin_clearing(cx, index)?;
+                }
+            }
+        }
+        for index in self.readable_indexes() {
+            if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
+                // This key belongs to neither an index nor the rows, so the repair will start at its beginning.
+                return Ok(Some(TOTALS.prefix()));
             }
         }
         self.repair(cx, from, budget)

@@ -225,4 +225,8 @@ impl Key for () {
     fn decode(_: &mut &[u8]) -> Option<Self> {
         Some(())
     }
+
+    fn __types() -> Vec<String> {
+        Vec::new()
+    }
 }

@@ -27,6 +27,7 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
+use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Removal, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
@@ -158,6 +159,13 @@ impl<J, R> TypedJobs<J, R> {
         self
     }
 
+    /// Forbids operators to try a failed job again. Use this if the module makes up for a failure, as with a refund.
+    #[must_use]
+    pub const fn without_edits(mut self) -> Self {
+        self.jobs.records.declaration.allows_edits = false;
+        self
+    }
+
     /// Returns the idempotency key that workers get with a job, unless the job was finished or cancelled.
     ///
     /// # Errors
@@ -199,7 +207,7 @@ impl<J, R> TypedJobs<J, R> {
         Ok(key)
     }
 
-    fn scheduler<'s, 'a, M: Module>(
+    pub(super) fn scheduler<'s, 'a, M: Module>(
         &'s self,
         cx: &'s mut Context<'a, M>,
     ) -> JobScheduler<'s, 'a, J, M, Self> {
@@ -402,6 +410,10 @@ handle!(TypedJobs<J, R>, |this| this.jobs.records.declaration);
 impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     fn name(&self) -> &'static str {
         self.own_name()
+    }
+
+    fn correctable(&self) -> Option<&dyn Correctable<M>> {
+        Some(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -1,6 +1,7 @@
 //! Collections after errors, upgrades and rollbacks, in modules that run in the simulator.
 
 mod conversions;
+mod corrections;
 mod data_check;
 mod declarations;
 mod exact_values;
@@ -15,6 +16,7 @@ mod rows;
 mod schedules;
 mod sessions;
 mod tables;
+mod totals;
 mod typed_jobs;
 mod typescript;
 mod workers;

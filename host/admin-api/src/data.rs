@@ -1,14 +1,25 @@
-//! Shows the data of a module to people, without help from the module. docs/run/data.md has the rules.
+//! Shows the data of a module to people. docs/run/data.md has the rules. The functions here need no help from the
+//! module. [`Application`] also uses its declarations, to show columns, indexes, jobs and timers.
 //!
 //! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
 //! zero byte, and the encoded key.
 
+mod application;
+mod catalog;
+mod jobs;
 mod key_text;
+mod key_types;
+mod pages;
 mod reading;
+mod rows;
+mod timers;
 
+use quorate_core::correction::KeyMeaning;
 use serde::de::IgnoredAny;
 
 use crate::{Entry, ValueFormat};
+pub use application::{Application, ReadError};
+pub use key_types::KeyTypes;
 pub use reading::{ModuleData, collections, entries};
 
 /// Stands for the collection of keys that belong to none. A module without the SDK may write any key.
@@ -62,6 +73,15 @@ pub fn stored_keys(collection: &str, key: &str) -> Result<Vec<Vec<u8>>, String> 
     in_collection(collection, key, key_text::meanings)
 }
 
+/// Returns the encoded keys that an operator may mean, with their types. The order is that of [`stored_keys`]. Without
+/// a text, the key is that of an item.
+pub(crate) fn key_meanings(text: Option<&str>) -> Vec<KeyMeaning> {
+    match text {
+        Some(text) => key_text::typed_meanings(text),
+        None => vec![KeyMeaning { types: String::new(), bytes: Vec::new() }],
+    }
+}
+
 /// Returns the prefixes of the stored keys whose text begins with `text`.
 fn stored_prefixes(collection: &str, text: &str) -> Result<Vec<Vec<u8>>, String> {
     in_collection(collection, text, key_text::prefixes)
@@ -101,7 +121,12 @@ impl Entry {
 
     /// Cuts a long value, for a list.
     pub fn shortened(self) -> Self {
-        match self.value.char_indices().nth(SHORT_CHARS) {
+        self.cut_after(SHORT_CHARS)
+    }
+
+    /// Keeps at most `chars_max` characters of the value.
+    pub fn cut_after(self, chars_max: usize) -> Self {
+        match self.value.char_indices().nth(chars_max) {
             Some((end, _)) => Self { value: self.value[..end].to_owned(), cut: true, ..self },
             None => self,
         }
@@ -115,5 +140,7 @@ impl Entry {
     }
 }
 
+#[cfg(test)]
+mod application_test;
 #[cfg(test)]
 mod data_test;

@@ -75,6 +75,7 @@ codes! {
         Behind = "behind",
         Busy = "busy",
         CannotLead = "cannot-lead",
+        CorrectionRefused = "correction-refused",
         // The header `Host` is not a name of this node.
         ForeignHost = "foreign-host",
         // The request comes from a web page.
@@ -92,6 +93,8 @@ codes! {
         // The module that should convert a payload is no longer stored.
         ModuleForgotten = "module-forgotten",
         ModuleRejected = "module-rejected",
+        // The active module does not know corrections.
+        ModuleTooOld = "module-too-old",
         // The snapshot has no such chunk.
         NoChunk = "no-chunk",
         // The module cannot convert payloads to or from JSON.
@@ -124,6 +127,8 @@ codes! {
         SnapshotWriting = "snapshot-writing",
         TooLarge = "too-large",
         TooManyNodes = "too-many-nodes",
+        // A correction has found a row or job that is not as the operator has seen it.
+        ValueChanged = "value-changed",
         // The module has failed to convert a payload.
         ViewRefused = "view-refused",
     }

@@ -8,8 +8,10 @@
 //! This crate is internal: its API may change in any release.
 
 mod access;
+mod application;
 mod backup;
 pub mod compat;
+mod corrections;
 pub mod data;
 mod dry_run;
 mod entries;
@@ -27,7 +29,9 @@ mod text;
 use std::fmt;
 
 pub use access::*;
+pub use application::*;
 pub use backup::*;
+pub use corrections::*;
 pub use dry_run::*;
 pub use entries::*;
 pub use errors::*;

@@ -29,6 +29,8 @@ pub struct Change {
     pub origin: Origin,
     /// The key as the module names it, without the prefix that it has in the replicated state.
     pub key: Vec<u8>,
+    /// The value before the change. `None` if the key did not exist.
+    pub previous: Option<Value>,
     /// `None` if the key was deleted.
     pub value: Option<Value>,
 }
@@ -79,8 +81,8 @@ fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Cha
     for (position, value) in writes {
         if value != current {
             let origin = Origin::of(step, position, &operations[position as usize], engine)?;
-            changes.push(Change { origin, key: key.to_vec(), value: value.clone() });
-            current = value;
+            let previous = std::mem::replace(&mut current, value.clone());
+            changes.push(Change { origin, key: key.to_vec(), previous, value });
         }
     }
     Ok(changes)

@@ -32,6 +32,7 @@ mod object;
 mod origin;
 mod owner;
 mod reader;
+pub mod recent_changes;
 mod record;
 mod replay;
 mod scratch;

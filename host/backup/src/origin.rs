@@ -2,6 +2,7 @@
 //! and `backup compare` print this next to each change or difference.
 
 use quorate_admin_api::data::show_value;
+use quorate_core::correction;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
 use quorate_core::module::PayloadKind;
@@ -20,7 +21,7 @@ pub struct Origin {
     pub index: u64,
     /// Position of the operation in its entry.
     pub position: u32,
-    /// Name of the client, if it is authenticated.
+    /// Name of the client or operator, if it is authenticated.
     pub caller: Option<String>,
     /// Id of the user, if the operation is a user's command.
     pub user: Option<String>,
@@ -33,6 +34,8 @@ pub struct Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     Command,
+    /// An operator's change of a row, or retry of a job.
+    Correction,
     Timer,
     Session,
     Deployment,
@@ -43,6 +46,7 @@ impl Cause {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Command => "command",
+            Self::Correction => "correction",
             Self::Timer => "timer",
             Self::Session => "session",
             Self::Deployment => "deployment",
@@ -74,10 +78,12 @@ impl Origin {
     }
 }
 
-/// Returns the name of the authenticated client that an operation belongs to.
+/// Returns the name of the authenticated client or operator that an operation belongs to.
 fn caller_of(operation: &Operation, state: &dyn StateView) -> Result<Option<String>, Fault> {
     let session = match operation {
-        Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } => {
+        Operation::KeyedCommand { header, .. }
+        | Operation::UserCommand { header, .. }
+        | Operation::OperatorCommand { header, .. } => {
             let is_authenticated = !header.client.is_empty();
             return Ok(if is_authenticated { Some(header.client.clone()) } else { None });
         }
@@ -122,6 +128,10 @@ fn describe(
         | Operation::KeyedCommand { payload, .. }
         | Operation::UserCommand { payload, .. } => {
             Description { cause: Cause::Command, text: command_text(payload, state, engine)? }
+        }
+        Operation::OperatorCommand { payload, .. } => {
+            let change = correction::describe(payload).unwrap_or_else(|| hex::encode(payload));
+            Description { cause: Cause::Correction, text: format!("correction: {change}") }
         }
         Operation::CreateSession(new) => of_session(new.session, "began"),
         Operation::CloseSession { session, .. } => of_session(*session, "was closed"),

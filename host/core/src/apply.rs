@@ -48,6 +48,7 @@ mod skip;
 mod system_records;
 mod timers;
 
+use commands::Sender;
 use hash::EntryHash;
 pub use migration::{MIGRATION_STEPS_MAX, check_migration_step};
 use module_calls::ModuleRunner;
@@ -312,6 +313,7 @@ impl<'a> EntryExecutor<'a> {
             | Operation::Command { .. }
             | Operation::KeyedCommand { .. }
             | Operation::UserCommand { .. }
+            | Operation::OperatorCommand { .. }
             | Operation::Void(_)
                 if !self.is_genesis_complete =>
             {
@@ -327,10 +329,13 @@ impl<'a> EntryExecutor<'a> {
             }
             Operation::Command { header, payload } => self.command(*header, payload),
             Operation::KeyedCommand { header, payload } => {
-                self.keyed_command(header, None, payload)
+                self.keyed_command(header, Sender::Client, payload)
             }
             Operation::UserCommand { header, user, payload } => {
                 self.user_command(header, user, payload)
+            }
+            Operation::OperatorCommand { header, payload } => {
+                self.operator_command(header, payload)
             }
             Operation::ExpireKeys { minutes } => self.expire_keys(*minutes),
             Operation::Void(header) => self.void(*header),

@@ -57,6 +57,9 @@ pub enum Operation {
     /// Runs a command of a [user](crate::user), like `KeyedCommand`, but in the module's export for users.
     /// The header has no session and no client.
     UserCommand { header: KeyedCommandHeader, user: String, payload: Vec<u8> },
+    /// Runs a [correction](crate::correction), like `KeyedCommand`. Only the admin API proposes this operation. The
+    /// header's client is the name of the operator, and it has no session and no position.
+    OperatorCommand { header: KeyedCommandHeader, payload: Vec<u8> },
     /// Removes the module's requests up to this id from the session's outbox, because the client has received them.
     Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
     /// Voids a request id. If its command was executed, the client gets the response. If not, the
@@ -264,6 +267,7 @@ impl Operation {
             Self::KeyedCommand { .. } => 3,
             Self::ExpireKeys { .. } => 4,
             Self::UserCommand { .. } => 6,
+            Self::OperatorCommand { .. } => crate::levels::CORRECTIONS,
         }
     }
 
@@ -301,7 +305,9 @@ impl Operation {
                     // The key and the value each have a length of 4 bytes.
                     capabilities.iter().map(|(key, value)| key.len() + value.len() + 8).sum()
                 }
-                Self::Command { payload, .. } | Self::KeyedCommand { payload, .. } => payload.len(),
+                Self::Command { payload, .. }
+                | Self::KeyedCommand { payload, .. }
+                | Self::OperatorCommand { payload, .. } => payload.len(),
                 Self::UserCommand { user, payload, .. } => user.len() + payload.len(),
                 Self::FireTimer { name, .. } => name.len(),
                 Self::ModuleChunk { bytes, .. } => bytes.len(),
@@ -399,6 +405,7 @@ operation_records! {
     23 ExpireKeys { minutes }
     24 UserCommand { header, user, payload }
     26 ChangeAccess(change)
+    27 OperatorCommand { header, payload }
 }
 
 struct_records! {

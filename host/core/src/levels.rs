@@ -16,6 +16,7 @@
 //! | | the list of clients; see [`ACCESS`] |
 //! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
 //! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
+//! | | corrections by operators; see [`CORRECTIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -68,6 +69,9 @@ pub const EMPTY_MIGRATIONS: u32 = 8;
 /// Level from which the cluster remembers the numbers of a sequence for longer than their responses, and refuses a
 /// command that it may have executed.
 pub const SEQUENCE_MEMORY: u32 = 8;
+
+/// Level that adds the operation `OperatorCommand`.
+pub const CORRECTIONS: u32 = 8;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 8;

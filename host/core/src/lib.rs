@@ -11,6 +11,7 @@ pub mod access;
 pub mod apply;
 pub mod codec;
 pub mod context;
+pub mod correction;
 pub mod data_check;
 pub mod entry;
 pub mod idempotency;

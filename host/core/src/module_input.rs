@@ -29,6 +29,8 @@ pub mod tag {
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
     /// Asks the active module which indexes it maintains. The next module gets the answer when it prepares the data.
     pub const DESCRIBE: u8 = 15;
+    /// An operator's [correction](crate::correction).
+    pub const CORRECTION: u8 = 21;
 }
 
 /// Returns the tag of an input, and the fields after its header.

@@ -324,6 +324,11 @@ pub struct Timer {
     pub payload: Vec<u8>,
 }
 
+impl Timer {
+    /// The longest pause before a timer at which the module has failed fires again, in microseconds.
+    pub const RETRY_PAUSE_MAX_US: u64 = 60_000_000;
+}
+
 impl Record for Timer {
     fn encode(&self, out: &mut RecordWriter) {
         out.u64(self.due_us).u64(self.first_due_us).raw(&self.payload);

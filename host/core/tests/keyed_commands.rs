@@ -13,7 +13,7 @@ use quorate_core::module::Export;
 use quorate_core::records::Record;
 use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
 use quorate_core::state::StateView;
-use quorate_core::{keys, levels, user};
+use quorate_core::{correction, keys, levels, user};
 use quorate_protocol::v2::KeyLifetime;
 
 use crate::support::*;
@@ -322,6 +322,60 @@ fn command_of_a_user_runs_once_and_only_in_its_own_export() {
     // The tag 1 is `tag::COMMAND`. The body begins with the length of the user's JSON.
     assert_eq!((call.export, call.tag(), call.session()), (Export::UserCommand, 1, None));
     assert_eq!(call.body(), [b"\x02\0\0\0{}", &payload[..]].concat());
+}
+
+/// Returns a correction that writes the key `row`, and has this response.
+fn correction_with(response: &[u8]) -> Operation {
+    let write = Action::Put(b"row".to_vec(), b"new".to_vec());
+    let payload = script(&[write, Action::Say(response.to_vec())]);
+    Operation::OperatorCommand { header: header(1), payload }
+}
+
+#[test]
+fn correction_runs_once_and_has_its_own_tag() {
+    let command = || correction_with(correction::CONFIRMATION);
+    let mut older_cluster = Machine::at_first_level();
+    older_cluster.one(raise_level(levels::CORRECTIONS - 1));
+    assert_eq!(older_cluster.one(command()), OperationResult::Refused(Refusal::Superseded));
+
+    let mut machine = Machine::new();
+    machine.modules.take_calls();
+    assert_eq!(machine.one(command()), machine.one(command()));
+    let [call] = &machine.modules.take_calls()[..] else { panic!("not one call") };
+    assert_eq!((call.export, call.tag(), call.session()), (Export::Apply, 21, None));
+    assert_eq!(machine.value(b"row"), Some(b"new".to_vec()));
+}
+
+#[test]
+fn correction_without_the_confirmation_changes_nothing() {
+    let mut machine = Machine::new();
+    machine.one(correction_with(b""));
+    assert_eq!(machine.value(b"row"), None);
+}
+
+#[test]
+fn correction_has_a_fixed_encoding() {
+    let patch = correction::Correction {
+        action: correction::Action::Patch,
+        collection: "c".to_owned(),
+        key: "7".to_owned(),
+        value: "{}".to_owned(),
+        seen: Some(b"1".to_vec()),
+        partition_key: None,
+        meanings: vec![correction::KeyMeaning { types: "u8".to_owned(), bytes: vec![7] }],
+    };
+    let payload = patch.to_payload();
+    let head = b"\x02\x01\0\0\0c\x01\0\0\x007\x02\0\0\0{}";
+    let seen = b"\x01\x01\0\0\x001";
+    let no_partition_key = b"\0";
+    let meanings = b"\x01\0\0\0\x02\0\0\0u8\x01\0\0\0\x07";
+    assert_eq!(payload, [&head[..], seen, no_partition_key, meanings].concat());
+    assert_eq!(correction::describe(&payload).as_deref(), Some("patch c 7 {}"));
+
+    let command = Operation::OperatorCommand { header: header(1), payload: vec![7] };
+    let bytes = [&[27], &header(1).to_bytes()[..], b"\0\0\0\x01\x07"].concat();
+    assert_eq!(command.to_bytes(), bytes);
+    assert_ne!(correction::idempotency_key("k", "ann"), correction::idempotency_key("k", "bob"));
 }
 
 #[test]

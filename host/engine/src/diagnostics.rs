@@ -49,7 +49,11 @@ pub enum Diagnostic {
     /// The module panicked, and called the import `abort`.
     Panicked { message: String, file: String, line: u32 },
     /// A hook failed: a call for an event, such as a timer or the end of a session. No client learns of that.
-    HookFailed { text: String },
+    HookFailed {
+        text: String,
+        /// The module's key of the timer, if the event is one.
+        timer: Option<Vec<u8>>,
+    },
     /// A call ended with a trap.
     Trapped {
         trap: Trap,
@@ -68,8 +72,13 @@ impl Diagnostic {
         if matches!(outcome, Ok(ModuleReturn::Success(_))) {
             return None;
         }
+        let mut timer = None;
         let hook = match module_input::split(input)? {
-            (tag::TIMER, body) => format!("a timer of \"{}\"", printable(timer_name(body)?)),
+            (tag::TIMER, body) => {
+                let key = timer_key(body)?;
+                timer = Some(key.to_vec());
+                format!("a timer of \"{}\"", printable(timer_name(key)))
+            }
             (tag::SESSION_EXPIRED, _) => "the hook for the end of a session".to_owned(),
             (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests".to_owned(),
             (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
@@ -84,19 +93,21 @@ impl Diagnostic {
             Ok(_) => return None,
             Err(trap) => format!("{hook} failed: the module trapped ({})", trap.slug()),
         };
-        Some(Self::HookFailed { text })
+        Some(Self::HookFailed { text, timer })
     }
 }
 
 /// Returns the name of a timer, such as `expiries` for the key `expiries\0ann`. The SDKs begin the key of a timer with
 /// its name and a zero byte.
-///
+fn timer_name(key: &[u8]) -> &[u8] {
+    key.split(|byte| *byte == 0).find(|part| !part.is_empty()).unwrap_or_default()
+}
+
 /// `body` is the due time (`u64`), the length of the key (`u32`), and then the key.
-fn timer_name(body: &[u8]) -> Option<&[u8]> {
+fn timer_key(body: &[u8]) -> Option<&[u8]> {
     let after_time = body.get(size_of::<u64>()..)?;
     let (length, rest) = after_time.split_first_chunk()?;
-    let key = rest.get(..u32::from_le_bytes(*length) as usize)?;
-    Some(key.split(|byte| *byte == 0).find(|part| !part.is_empty()).unwrap_or_default())
+    rest.get(..u32::from_le_bytes(*length) as usize)
 }
 
 /// Fuel of one call.
@@ -155,7 +166,7 @@ impl DiagnosticSink for TracingDiagnostics {
                     "module panicked: {message}"
                 );
             }
-            Diagnostic::HookFailed { text } => {
+            Diagnostic::HookFailed { text, .. } => {
                 tracing::error!(target: "guest", %module, index, position, "{text}");
             }
             Diagnostic::Trapped { trap, export, backtrace, fuel } => {

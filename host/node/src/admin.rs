@@ -5,9 +5,11 @@
 //! handlers, and map its errors to [`HttpError`].
 
 mod access;
+mod application;
 mod audit;
 mod backup;
 mod clients;
+mod corrections;
 mod data;
 mod error;
 mod hash;
@@ -70,6 +72,11 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/sessions/{id}/close", post(sessions::close))
         .route("/v1/data", get(data::collections))
         .route("/v1/data/entries", get(data::entries))
+        .route("/v1/data/catalog", get(application::catalog))
+        .route("/v1/data/rows", get(application::rows))
+        .route("/v1/data/jobs", get(application::jobs))
+        .route("/v1/data/timers", get(application::timers))
+        .route("/v1/data/corrections", post(corrections::correct))
         .route("/v1/access", get(clients::show).post(clients::change))
         .route("/v1/limits", get(limits::show).post(limits::set))
         .route("/v1/members", get(members::list).post(members::invite))
@@ -101,8 +108,9 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
             let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
-                        /v1/seats/SEAT/open, /v1/form, /v1/service, \
+                        /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
+                        /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                         /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
                         /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";

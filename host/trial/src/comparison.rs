@@ -58,8 +58,9 @@ impl Comparison {
     /// the replaced module, so that the trial refuses it too.
     pub fn address(&self, entry: &mut Entry) {
         for operation in &mut entry.operations {
-            if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
-                operation
+            if let Operation::KeyedCommand { header, .. }
+            | Operation::UserCommand { header, .. }
+            | Operation::OperatorCommand { header, .. } = operation
             {
                 let was_accepted = header.module == self.replaced;
                 header.module = if was_accepted { self.new } else { self.replaced };
@@ -98,7 +99,7 @@ impl Comparison {
 }
 
 /// Returns true if a client gets the result of the operation. Only these results are compared. Others may well differ,
-/// such as the result of uploading the new module.
+/// such as the result of uploading the new module, or of a correction that the new module forbids.
 pub fn is_request(operation: &Operation) -> bool {
     match operation {
         Operation::Command { payload, .. } | Operation::KeyedCommand { payload, .. } => {

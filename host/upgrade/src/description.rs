@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::DataPath;
+use crate::declared::IndexOptions;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -43,6 +44,13 @@ pub(crate) struct Collection {
     /// bookkeeping of the module's library.
     #[serde(default)]
     pub(crate) rows: Vec<u8>,
+    /// The types of the parts of a key, or of an index's field. Libraries before release 0.1.4 leave them out.
+    pub(crate) key: Option<Vec<String>>,
+    /// Only an index has this, from release 0.1.4 on.
+    pub(crate) index: Option<IndexOptions>,
+    /// True if operators may correct the rows.
+    #[serde(default)]
+    pub(crate) edits: bool,
     /// The encoding of the values, such as `json`.
     #[serde(default)]
     pub(crate) codec: String,

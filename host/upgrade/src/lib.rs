@@ -18,6 +18,7 @@ pub mod background;
 mod change;
 mod collections;
 mod comparison;
+pub mod declared;
 mod description;
 mod entries;
 mod json;

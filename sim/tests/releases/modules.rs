@@ -32,6 +32,15 @@ pub(crate) fn read(file: &str) -> Vec<u8> {
     fs::read(path(file)).unwrap()
 }
 
+#[test]
+fn module_that_ignores_a_correction_has_not_made_it() {
+    let mut sim = Sim::code(&read("releases/386b63d/counter.wasm")).unwrap();
+    let before = sim.state();
+    let failure = sim.as_operator().set("value", &(), "7").unwrap_err();
+    assert!(failure.to_string().contains("does not know corrections"), "{failure}");
+    assert_eq!(sim.state(), before);
+}
+
 /// Fuel is compared too: it decides whether a command traps, so all nodes must count alike.
 fn behaves_as_released(release: &str) {
     for module in MODULES {

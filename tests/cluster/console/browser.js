@@ -1,47 +1,16 @@
 // Uses the console in Chromium: node browser.js SCENARIO SETTING. console.rs starts it.
-// SCENARIO is `pages`, `clients`, `incident` or `services`. SETTING is JSON with the console's address and process id,
-// the HTTP address of a node, and the file of the module.
+// SCENARIO is `pages`, `application`, `clients`, `incident`, `contact` or `services`.
+// SETTING is JSON with the console's address and process id, the HTTP address of a node, and the file of the module.
 // If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
 
 const assert = require("node:assert");
 const fs = require("node:fs");
 const path = require("node:path");
-const readline = require("node:readline");
 const { chromium } = require("playwright-core");
+const { application } = require("./application.js");
+const { MARKUP, UNTIL_COMPILED, confirmations, helpers, onCluster, picture, setting } = require("./steps.js");
 
-const { address, consoleProcess, http, module: moduleFile } = JSON.parse(process.argv[3]);
-/** console.rs writes a line here when it has done what `onCluster` asked for. */
-const confirmations = readline.createInterface({ input: process.stdin });
-/** The pages must show this as text. As HTML, it would request `/x` and open a dialog, which fails the test. */
-const MARKUP = "<img src=x onerror=alert(1)>";
-/** The time limit for steps that wait until the nodes have compiled a module. */
-const UNTIL_COMPILED = { timeout: 300_000 };
-
-/**
- * Asks console.rs to act on the cluster, and waits until it has. The words are `quorate` and its arguments, or `kill`,
- * `restart`, `pause` or `resume` and the id of a node.
- */
-function onCluster(...words) {
-  console.log(JSON.stringify(words));
-  return new Promise((resolve) => confirmations.once("line", resolve));
-}
-
-/**
- * Returns short ways to find and use the elements of a page. The text of a row has nothing between its cells, so a
- * pattern such as `/memory-max64 MiB/` spans two of them.
- */
-function helpers(page) {
-  return {
-    open: (name) => page.getByRole("link", { name, exact: true }).click(),
-    press: (name, within = page) => within.getByRole("button", { name, exact: true }).click(),
-    row: (text) => page.getByRole("row").filter({ hasText: text }),
-    node: (id) => page.getByRole("row").filter({ hasText: `node-${id}` }),
-    see: (text, options) => page.getByText(text).first().waitFor(options),
-    // Waits until the summary of the cluster's health has this text.
-    verdict: (text) => page.getByRole("region", { name: "Health" }).filter({ hasText: text }).waitFor(),
-    dialog: page.getByRole("dialog"),
-  };
-}
+const { address, consoleProcess, http, module: moduleFile } = setting;
 
 /** Returns the options of `fetch` for a POST request with JSON. */
 const post = (body) => ({
@@ -49,21 +18,6 @@ const post = (body) => ({
   headers: { "content-type": "application/json" },
   body: JSON.stringify(body),
 });
-
-/** Takes three screenshots if QUORATE_PICTURES is set. */
-async function picture(page, name) {
-  const directory = process.env.QUORATE_PICTURES;
-  if (!directory) return;
-  for (const [look, colorScheme, width] of [
-    ["phone", "light", 390],
-    ["dark", "dark", 1280],
-    ["light", "light", 1280],
-  ]) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize({ width, height: 720 });
-    await page.screenshot({ path: `${directory}/${name}-${look}.png`, fullPage: true });
-  }
-}
 
 /** The page "Cluster" shows the nodes, moves the leader, drains a node, and draws charts. */
 async function useCluster(page) {
@@ -149,20 +103,22 @@ async function useData(page) {
   await press("values 111");
   await row(MARKUP).waitFor();
   await press("Next page");
+  await row("user/150").waitFor();
+  await press("Next page");
   await row("user/209").waitFor();
   await picture(page, "data");
-  await press("Open", row("user/209"));
+  await press("user/209");
   assert.equal(await dialog.locator("pre").textContent(), JSON.stringify(JSON.parse(long), null, 2));
   await press("Close", dialog);
   await press("Previous page");
-  await row("user/100").waitFor();
+  await row("user/150").waitFor();
   await page.getByRole("searchbox").fill("user/20");
   await page.keyboard.press("Enter");
   await row("user/200").waitFor();
   assert.equal(await row("user/").count(), 10);
   await page.getByRole("searchbox").fill("a&b #");
-  await press("Read");
-  await see("No key matches.");
+  await press("Search");
+  await see("No row matches.");
 }
 
 /** The page "Functions" shows the calls, errors and times of each function of the module. */
@@ -345,6 +301,43 @@ async function incident(page) {
   await picture(page, "no-contact");
 }
 
+/** Scenario: the console was given only the endpoint of node 1. It stays in contact while any node answers. */
+async function contact(page) {
+  const { open, press, node, see, verdict } = helpers(page);
+  await onCluster("quorate", "cluster", "lead", "1");
+  await verdict("The cluster is healthy");
+
+  // A paused node accepts connections, but answers nothing.
+  await onCluster("pause", "1");
+  await verdict(/Node [23] leads.*node 1 does not answer/);
+  await onCluster("resume", "1");
+  await verdict("The cluster is healthy");
+
+  // A new page, calls and the data need node 1 as little as the verdict does.
+  await onCluster("kill", "1");
+  await page.reload();
+  await verdict(/Node [23] leads, with 2 of 3 voters/);
+  await open("Call");
+  await page.getByRole("radio", { name: "Command" }).check();
+  await page.getByLabel("command", { exact: true }).selectOption("set");
+  await page.getByRole("textbox", { name: /^key / }).fill("a");
+  await page.getByRole("textbox", { name: /^value / }).fill("without node 1");
+  await press("Send");
+  await see("at log entry");
+  await open("Data");
+  await see("without node 1");
+
+  // Contact with the last node is no reason for an all-clear.
+  await open("Cluster");
+  await onCluster("kill", "2");
+  await verdict(/No leader answers.*no majority: 1 of 3 voters answer/s);
+  await node(3).filter({ hasText: "no leader" }).waitFor();
+  await onCluster("kill", "3");
+  await verdict("The health is unknown");
+  for (const id of ["2", "3"]) await onCluster("restart", id);
+  await verdict(/Node [23] leads, with 2 of 3 voters/);
+}
+
 /** Scenario: the menu switches between the services that `add_services` in console.rs sets up. */
 async function services(page) {
   const { open, press, see, verdict } = helpers(page);
@@ -397,14 +390,15 @@ async function services(page) {
     page.on("console", (message) => {
       if (message.type() === "error") problems.push(message.text());
     });
-    const { origin } = new URL(address);
+    const origins = [address, setting.viewerAddress ?? address].map((text) => new URL(text).origin);
     page.on("request", (request) => {
       // A request for `/x` means that `MARKUP` was shown as HTML.
-      const isExpected = request.url().startsWith(origin) && request.url() !== `${origin}/x`;
+      const { origin, pathname } = new URL(request.url());
+      const isExpected = origins.includes(origin) && pathname !== "/x";
       if (!isExpected) problems.push(`request to ${request.url()}`);
     });
     await page.goto(address);
-    const scenario = { pages, clients, incident, services }[process.argv[2]];
+    const scenario = { pages, application, clients, incident, contact, services }[process.argv[2]];
     await scenario(page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;

@@ -105,7 +105,7 @@ impl Project {
     }
 
     /// Replaces the module. Removes the tests, which would have type errors.
-    pub(super) fn set_module(&self, source: &str) {
+    pub(crate) fn set_module(&self, source: &str) {
         let _ = fs::remove_dir_all(self.path("tests"));
         fs::write(self.path("src/module.ts"), source).unwrap();
     }

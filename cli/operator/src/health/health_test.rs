@@ -63,6 +63,26 @@ fn judge_after(change: impl FnOnce(&mut [Status; 3])) -> ClusterReport {
 }
 
 #[test]
+fn watch_asks_the_named_endpoint_and_the_last_known_members() {
+    let endpoints =
+        |ids: &[u64]| -> Vec<String> { ids.iter().map(|id| member_info(*id).client).collect() };
+    let watch = ClusterWatch::new(Cluster::new(endpoints(&[1]), Duration::ZERO));
+
+    watch.remember_members(&judge([status(2)], &[1, 3], Ok(Vec::new())));
+    assert_eq!(watch.cluster().endpoints(), endpoints(&[1, 2, 3]));
+
+    // All nodes are silent.
+    watch.remember_members(&judge([], &[1, 2, 3], Ok(Vec::new())));
+    assert_eq!(watch.cluster().endpoints(), endpoints(&[1, 2, 3]));
+
+    // Nodes 4 and 5 have replaced nodes 1 and 3. Node 3 still answers, with its old list.
+    let members = Vec::from([2, 4, 5].map(member_info));
+    let newest = Status { members, applied_index: 1300, committed_index: 1300, ..status(2) };
+    watch.remember_members(&judge([newest, status(3)], &[4, 5], Ok(Vec::new())));
+    assert_eq!(watch.cluster().endpoints(), endpoints(&[1, 2, 4, 5]));
+}
+
+#[test]
 fn node_in_a_closed_seat_is_named() {
     let leader = Status { closed_seats: vec![4], ..status(1) };
     let report = judge([leader, status(2), status(3)], &[], Ok(Vec::new()));

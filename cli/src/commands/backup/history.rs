@@ -107,7 +107,7 @@ async fn search(
 ) -> Result {
     let host = ThisHost::new(options)?;
     let mut count = 0_u64;
-    let print_change = |Change { origin, key, value }| {
+    let print_change = |Change { origin, key, value, .. }| {
         let change = ChangeOutput {
             origin: origin.into(),
             timeline: archive.timeline.to_string(),

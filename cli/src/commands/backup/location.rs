@@ -17,7 +17,7 @@ use crate::terminal::input::read_text;
 const S3_SCHEME: &str = "s3://";
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct ArchiveArgs {
     /// A directory, or s3://BUCKET/PREFIX; by default the archive of `quorate dev`
     #[arg(long, value_name = "ARCHIVE", env = "QUORATE_ARCHIVE", hide_env_values = true)]

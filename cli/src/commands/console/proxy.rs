@@ -4,13 +4,15 @@
 //! |---|---|
 //! | `/status` | the report of `quorate cluster status` |
 //! | `/command`, `/query` | the module's reply to the JSON in the body |
+//! | `/correction` | the leader's answer to the correction in the body |
 //! | `/nodes/ID/PATH` | the response of that node's admin API to `/PATH` |
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
 use hyper::Method;
-use quorate_admin_api::ApiError;
+use quorate_admin_api::{ApiError, CorrectionRequest};
+use quorate_operator::health::ClusterWatch;
 use quorate_operator::{CallKind, Cluster, RequestError, UserPayload};
 use quorate_protocol::v2::Member;
 use quorate_schema::Place;
@@ -24,25 +26,27 @@ use crate::error::{CliError, Result};
 
 /// Time for a node to answer. Activating a module can take this long.
 const NODE_TIME_MAX: Duration = Duration::from_secs(60);
-/// Time for the status of all nodes. Meanwhile the page shows the previous one.
-const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time for the status of all nodes. Meanwhile the page shows the previous one. A silent node uses up this time, and
+/// the answer must still arrive before the previous status expires (`HEALTHY_MS_MAX` in `cluster.js`).
+const STATUS_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct ClusterProxy {
     /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no file of services.
     place: Option<Place>,
     /// An error if the identity for this cluster cannot be read. All its requests then fail with this error.
-    cluster: Result<Cluster>,
+    watch: Result<ClusterWatch>,
     /// The members, as of the last request for `/status`.
     members: RefCell<Vec<Member>>,
 }
 
 impl ClusterProxy {
     pub(super) fn listed(listed: ListedCluster) -> Self {
-        Self { place: Some(listed.place), cluster: listed.cluster, members: RefCell::default() }
+        let watch = listed.cluster.map(ClusterWatch::new);
+        Self { place: Some(listed.place), watch, members: RefCell::default() }
     }
 
     pub(super) fn unlisted(cluster: Cluster) -> Self {
-        Self { place: None, cluster: Ok(cluster), members: RefCell::default() }
+        Self { place: None, watch: Ok(ClusterWatch::new(cluster)), members: RefCell::default() }
     }
 
     /// Returns the name in the menu. It is empty for a cluster that is in no file of services.
@@ -50,27 +54,43 @@ impl ClusterProxy {
         self.place.as_ref().map(Place::to_string).unwrap_or_default()
     }
 
+    pub(super) fn cluster(&self) -> Result<Cluster> {
+        Ok(self.watch.as_ref().map_err(CliError::clone)?.cluster())
+    }
+
+    /// Finds the members, so that the page has contact even if the named nodes fail before it is opened.
+    pub(super) async fn find_members(&self) {
+        let Ok(watch) = &self.watch else { return };
+        if let Err(error) = Box::pin(watch.find_members()).await {
+            // The first request for `/status` tries again, and the page shows its error.
+            tracing::debug!(error = %error.message(), "no node has named the members");
+        }
+    }
+
     pub(super) async fn answer(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
-        let cluster = self.cluster.as_ref().map_err(CliError::clone)?;
+        let watch = self.watch.as_ref().map_err(CliError::clone)?;
+        let cluster = &watch.cluster();
         if let Some(node_and_path) = path.strip_prefix("/nodes/") {
             return self.ask_node(cluster, node_and_path, method, body).await;
         }
         match path {
-            "/status" => self.status(cluster).await,
+            "/status" => self.status(watch).await,
             "/command" => call(cluster, CallKind::Command, &body).await,
             "/query" => call(cluster, CallKind::Query, &body).await,
+            "/correction" => correct(cluster, &body).await,
             _ => Err(CliError::input(format!("there is no {path}"))),
         }
     }
 
-    async fn status(&self, cluster: &Cluster) -> Result<Answer> {
-        let deadline = Instant::now() + cluster.timeout().min(STATUS_TIME_MAX);
-        let report = cluster.health(deadline).await?;
+    async fn status(&self, watch: &ClusterWatch) -> Result<Answer> {
+        let deadline = Instant::now() + watch.cluster().timeout().min(STATUS_TIME_MAX);
+        let report = Box::pin(watch.health(deadline)).await?;
         self.members.replace(report.addresses());
         let mut status = json!(report);
         if let Some(place) = &self.place {
             status["service"] = place.to_string().into();
             status["service-flags"] = flags_for(place).into();
+            status["partitions"] = json!(place.count);
         }
         Ok(Answer::json(&status))
     }
@@ -116,6 +136,14 @@ async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> 
     let discovery = cluster.discover(deadline).await?;
     let reply = Box::pin(discovery.call(kind, UserPayload::Json(json), None, deadline)).await?;
     Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
+}
+
+/// Changes one row, or has a failed job tried again.
+async fn correct(cluster: &Cluster, body: &[u8]) -> Result<Answer> {
+    let request: CorrectionRequest = serde_json::from_slice(body)
+        .map_err(|error| CliError::input(format!("this is not a correction: {error}")))?;
+    let corrected = Box::pin(cluster.correct(&request)).await?;
+    Ok(Answer::json(&json!(corrected)))
 }
 
 /// Returns the flags with which the CLI chooses this cluster. The page shows them in the commands that it suggests.

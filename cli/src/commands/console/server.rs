@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use super::answer::Answer;
 use super::files;
 use super::proxy::ClusterProxy;
+use crate::commands::backup::row_history::RowHistories;
 use crate::error::{CliError, Exit, Result, Slug};
 
 /// Maximum size of the body of a request: 64 MiB. The largest bodies are modules.
@@ -36,6 +37,7 @@ pub(super) struct ConsoleServer {
     pub(super) secret: String,
     /// In the order of the menu. Never empty.
     pub(super) clusters: Vec<ClusterProxy>,
+    pub(super) histories: RowHistories,
 }
 
 impl ConsoleServer {
@@ -74,6 +76,11 @@ impl ConsoleServer {
                 Ok(Answer::json(&json!(names)))
             }
             "/dry-run-problem" => judge_dry_run(&body),
+            _ if head.uri.path() == "/history" => {
+                let cluster = self.cluster(&head.headers)?.cluster()?;
+                let query = head.uri.query().unwrap_or_default();
+                Ok(Answer::json(&Box::pin(self.histories.answer(cluster, query)).await?))
+            }
             _ => {
                 let cluster = self.cluster(&head.headers)?;
                 Box::pin(cluster.answer(path, head.method.clone(), body)).await

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin_api::CorrectionRequest;
 use quorate_engine::Engine;
 use quorate_guest::{SessionId, Timestamp};
 use quorate_sim::{
@@ -49,6 +50,8 @@ enum Step {
     Call(Message),
     /// Sends a query.
     Query(Message),
+    /// Sends an operator's correction, for the value that its row has now.
+    Correct { request: CorrectionRequest },
     /// Advances the simulated time, and runs the timers that become due.
     Advance { milliseconds: u64 },
     /// Activates another module. `accept` lists the paths of the fields whose data may be lost.
@@ -327,6 +330,11 @@ impl Simulation {
             Step::Start(_) | Step::Stop => unreachable!("they need no running simulation"),
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),
+            Step::Correct { request } => {
+                let mut correction = request.to_correction().map_err(Outcome::Problem)?;
+                correction.seen = machine.value_to_correct(&correction)?;
+                without_value(machine.correct(&correction))
+            }
             Step::Advance { milliseconds } => self.advance(Duration::from_millis(milliseconds)),
             Step::Upgrade { module, argument, accept } => {
                 for field_path in accept.unwrap_or_default() {

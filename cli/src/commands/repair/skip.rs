@@ -98,6 +98,9 @@ fn describe(operation: &Operation) -> String {
         Operation::UserCommand { payload, .. } => {
             format!("command of a user, {} bytes", payload.len())
         }
+        Operation::OperatorCommand { payload, .. } => {
+            format!("correction by an operator, {} bytes", payload.len())
+        }
         other => format!("{other:?}").chars().take(DESCRIPTION_CHARS_MAX).collect(),
     }
 }

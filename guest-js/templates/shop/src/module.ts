@@ -14,6 +14,7 @@ import {
   t,
   table,
   timers,
+  words,
 } from "quorate";
 
 export const HOLD_TIME = 120_000;
@@ -44,6 +45,11 @@ const Order = t
   })
   .named("Order");
 
+/** Returns the words by which the staff finds an order, in lower case and without accents. */
+function wordsOf(order: { email: string; seats: string[] }): string[] {
+  return words(`${order.email} ${order.seats.join(" ")}`);
+}
+
 /** The seats that are not free. */
 const taken = map("taken", t.string(), t.enum("held", "sold"));
 const holds = table("holds", t.string(), Hold).index("byBuyer", t.string(), (hold) => hold.buyer);
@@ -51,11 +57,12 @@ const holdEnds = timers("hold-ends", t.string(), (cx, seat) => {
   holds.delete(cx, seat);
   taken.delete(cx, seat);
 });
-const orders = table("orders", sequence("order-ids"), Order).index(
-  "byBuyer",
-  t.string(),
-  (order) => order.buyer,
-);
+const orders = table("orders", sequence("order-ids"), Order)
+  .index("byBuyer", t.string(), (order) => order.buyer)
+  // This index keeps the count and the sum for each state, so a query needs no scan for them.
+  .index("byState", t.string(), (order) => order.state, { totals: { sum: (order) => order.cents } })
+  // This index has an entry for each word of an order.
+  .indexEach("byWord", t.string(), wordsOf);
 /** The cents that were paid since the last report. */
 const takings = item("takings", t.uint());
 
@@ -182,6 +189,32 @@ export default defineModule({
       returns: t.page(Order),
       handler: (cx, { after, until }) =>
         orders.byBuyer.values(cx, { eq: cx.user.id }).descending().page(after, 5, until),
+    }),
+
+    sales: query({
+      description: "Counts the paid orders and adds up their prices, for the staff.",
+      allow: (user) => user.claims.role === "staff",
+      returns: t.object({ orders: t.uint(), cents: t.uint() }),
+      handler: (cx) => ({
+        orders: orders.byState.count(cx, { eq: "paid" }),
+        cents: orders.byState.sum(cx, { eq: "paid" }),
+      }),
+    }),
+
+    search: query({
+      description:
+        "Finds orders for the staff. Each word of `text` must begin a word of the email or a seat.",
+      args: { text: t.string(), after: t.string().nullable(), until: t.string().nullable() },
+      allow: (user) => user.claims.role === "staff",
+      returns: t.page(Order),
+      handler(cx, { text, after, until }) {
+        // The index finds the orders with the first word, and the filter checks the other words.
+        const [first = "", ...others] = words(text);
+        return orders.byWord
+          .values(cx, { prefix: first })
+          .filter((order) => others.every((other) => wordsOf(order).some((word) => word.startsWith(other))))
+          .page(after, 10, until);
+      },
     }),
   },
 });

@@ -42,3 +42,30 @@ test("only a declined payment frees the seat", async () => {
   await sim.call.settle({ order: 1, isPaid: false });
   assert.equal(await state(), "free");
 });
+
+test("the staff sees the sum of the paid orders", async () => {
+  const { sim, ann, bob } = await start();
+  const staff = sim.asUser("sam", { role: "staff" });
+  await ann.call.buy({ seats: ["A1"], card: "valid" });
+  await bob.call.hold({ seat: "C1" });
+  await bob.call.buy({ seats: ["C1"], card: "valid" });
+  assert.deepEqual(await staff.query.sales(), { orders: 0, cents: 0 });
+  await sim.work(charges, () => ({ isPaid: true }));
+  assert.deepEqual(await staff.query.sales(), { orders: 2, cents: 3800 + 2400 });
+  await assert.rejects(ann.query.sales(), { code: Refusal.FORBIDDEN });
+});
+
+test("the staff finds an order by the beginnings of its words", async () => {
+  const { sim, ann } = await start();
+  const staff = sim.asUser("sam", { role: "staff" });
+  const mia = sim.asUser("mia", { email: "Mia.Müller@example.org" });
+  await ann.call.buy({ seats: ["A1"], card: "valid" });
+  await mia.call.hold({ seat: "A2" });
+  await mia.call.buy({ seats: ["A2"], card: "valid" });
+  const buyers = async (text: string) => (await staff.query.search({ text })).items.map(({ buyer }) => buyer);
+  assert.deepEqual(await buyers("mul"), ["mia"]);
+  assert.deepEqual(await buyers("a"), ["ann", "mia"]);
+  assert.deepEqual(await buyers("A mia.müller"), ["mia"]);
+  assert.deepEqual(await buyers("bob"), []);
+  await assert.rejects(ann.query.search({ text: "mia" }), { code: Refusal.FORBIDDEN });
+});

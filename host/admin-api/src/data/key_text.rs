@@ -3,9 +3,13 @@
 //! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text
 //! always stands for the same bytes.
 
+use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 use quorate_protocol::SessionId;
 
 const STRING_END: [u8; 2] = [0, 1];
+
+/// The name of the type, as the libraries call it.
+const STRING: &str = "string";
 
 /// The name of an integer type, and its length in bytes. A number without a name is a `u64`.
 const INTEGERS: [(&str, usize); 8] =
@@ -18,6 +22,12 @@ struct Field {
     bytes: usize,
     /// A penalty for an unlikely guess. [`show`] chooses the fields with the smallest sum.
     doubt: usize,
+}
+
+/// A field of a key that a person has written.
+struct ParsedField {
+    type_name: &'static str,
+    bytes: Vec<u8>,
 }
 
 /// Returns the fields of an encoded key, with commas between them.
@@ -121,53 +131,82 @@ fn is_visible(text: &str) -> bool {
 
 /// Returns the encoded keys that `text` may mean. The first one is the inverse of [`show`].
 pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
-    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text).map(|(key, _)| key) };
-    let integers =
-        INTEGERS.iter().filter_map(|(name, _)| parse_non_string(&format!("{text}{name}")));
     let mut keys = Vec::new();
-    for key in literal.into_iter().chain([encode_string(text)]).chain(integers) {
-        if !keys.contains(&key) {
-            keys.push(key);
+    for meaning in typed_meanings(text) {
+        if !keys.contains(&meaning.bytes) {
+            keys.push(meaning.bytes);
         }
     }
     keys
+}
+
+/// As [`meanings`], with the types of each key.
+pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
+    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text) };
+    let string = vec![string_field(text)];
+    let integers =
+        INTEGERS.iter().filter_map(|(name, _)| parse_non_string(&format!("{text}{name}")));
+    let mut meanings = Vec::new();
+    for fields in literal.into_iter().chain([string]).chain(integers.map(|integer| vec![integer])) {
+        let meaning = meaning_of(&fields);
+        if !meanings.contains(&meaning) {
+            meanings.push(meaning);
+        }
+    }
+    meanings
+}
+
+fn meaning_of(fields: &[ParsedField]) -> KeyMeaning {
+    let types: Vec<_> = fields.iter().map(|field| field.type_name).collect();
+    let types = if types.contains(&ANY_TYPES) { ANY_TYPES.to_owned() } else { types.join(",") };
+    KeyMeaning { types, bytes: joined(fields) }
+}
+
+fn joined(fields: &[ParsedField]) -> Vec<u8> {
+    fields.iter().flat_map(|field| &field.bytes).copied().collect()
 }
 
 /// Returns the prefixes of the encoded keys that begin with `text`. A string at the end of the text may
 /// go on, unless a comma follows it: `ann` also finds `anna`, but `ann,` does not.
 pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
     let without_string_end = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
-    let fields = match text.strip_suffix(',') {
-        Some(complete) => parse(complete).map(|(key, _)| key),
-        None => parse(text)
-            .map(|(key, is_string)| if is_string { without_string_end(key) } else { key }),
+    let literal = match text.strip_suffix(',') {
+        Some(complete) => parse(complete).map(|fields| joined(&fields)),
+        None => parse(text).map(|fields| {
+            let ends_with_string = fields.last().is_some_and(|last| last.type_name == STRING);
+            if ends_with_string { without_string_end(joined(&fields)) } else { joined(&fields) }
+        }),
     };
-    fields.into_iter().chain([without_string_end(encode_string(text))]).collect()
+    literal.into_iter().chain([without_string_end(encode_string(text))]).collect()
 }
 
-/// Encodes fields that are separated by commas. Also returns whether the last one is a string.
-fn parse(mut text: &str) -> Option<(Vec<u8>, bool)> {
-    let mut key = Vec::new();
+/// Encodes fields that are separated by commas.
+fn parse(mut text: &str) -> Option<Vec<ParsedField>> {
+    let mut fields = Vec::new();
     loop {
-        let (non_string, string, end) = if text.starts_with('"') {
+        let rest = if text.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
-            (None, strings.next()?.ok()?, strings.byte_offset())
+            fields.push(string_field(&strings.next()?.ok()?));
+            &text[strings.byte_offset()..]
         } else {
             let field = text.split(',').next().filter(|field| !field.is_empty())?;
-            (parse_non_string(field), field.to_owned(), field.len())
+            fields.push(parse_non_string(field).unwrap_or_else(|| string_field(field)));
+            &text[field.len()..]
         };
-        let is_string = non_string.is_none();
-        key.extend(non_string.unwrap_or_else(|| encode_string(&string)));
-        match &text[end..] {
-            "" => return Some((key, is_string)),
-            rest => text = rest.strip_prefix(',')?,
+        if rest.is_empty() {
+            return Some(fields);
         }
+        text = rest.strip_prefix(',')?;
     }
 }
 
+fn string_field(string: &str) -> ParsedField {
+    ParsedField { type_name: STRING, bytes: encode_string(string) }
+}
+
 /// Encodes a field that is an integer, hexadecimal bytes or a UUID. Returns `None` for any other text.
-fn parse_non_string(field: &str) -> Option<Vec<u8>> {
-    let integer = |&(name, bytes): &(&str, usize)| {
+fn parse_non_string(field: &str) -> Option<ParsedField> {
+    let integer = |&(name, bytes): &(&'static str, usize)| {
         let number: i128 = field.strip_suffix(name)?.parse().ok()?;
         let unsigned = number.checked_add(offset(name, bytes))?;
         // Other spellings, such as `007` or `+7`, are strings.
@@ -176,10 +215,16 @@ fn parse_non_string(field: &str) -> Option<Vec<u8>> {
         if !is_canonical || !fits_type {
             return None;
         }
-        Some(unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec())
+        let type_name = if name.is_empty() { "u64" } else { name };
+        let bytes = unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec();
+        Some(ParsedField { type_name, bytes })
     };
-    let id = || field.parse().ok().map(|SessionId(id)| id.to_vec());
-    INTEGERS.iter().find_map(integer).or_else(|| parse_hex(field)).or_else(id)
+    let hex = || parse_hex(field).map(|bytes| ParsedField { type_name: ANY_TYPES, bytes });
+    let id = || {
+        let SessionId(id) = field.parse::<SessionId>().ok()?;
+        Some(ParsedField { type_name: "uuid", bytes: id.to_vec() })
+    };
+    INTEGERS.iter().find_map(integer).or_else(hex).or_else(id)
 }
 
 fn parse_hex(text: &str) -> Option<Vec<u8>> {

@@ -49,7 +49,7 @@ impl ModuleData for Arc<dyn StateView> {
 }
 
 /// Returns the work of reading an entry: 1 for a small one, and 1 more for every 4 KiB.
-fn effort(value: &[u8]) -> u64 {
+pub(super) fn effort(value: &[u8]) -> u64 {
     1 + value.len() as u64 / 4096
 }
 

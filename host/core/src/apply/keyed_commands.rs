@@ -10,7 +10,7 @@
 
 use quorate_protocol::v2::KeyLifetime;
 
-use super::commands::AllowedChange;
+use super::commands::{AllowedChange, Sender};
 use super::module_calls::CompletedCall;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
@@ -38,7 +38,18 @@ impl EntryExecutor<'_> {
         if self.level < levels::USERS {
             return Err(Refusal::Superseded.into());
         }
-        self.keyed_command(command, Some(user), payload)
+        self.keyed_command(command, Sender::User(user), payload)
+    }
+
+    pub(super) fn operator_command(
+        &mut self,
+        command: &KeyedCommandHeader,
+        payload: &[u8],
+    ) -> Result<OperationResult, EarlyExit> {
+        if self.level < levels::CORRECTIONS {
+            return Err(Refusal::Superseded.into());
+        }
+        self.keyed_command(command, Sender::Operator, payload)
     }
 
     /// Answers a repeat with its stored response. Otherwise runs the command, stores the response, and deletes a few
@@ -46,7 +57,7 @@ impl EntryExecutor<'_> {
     pub(super) fn keyed_command(
         &mut self,
         command: &KeyedCommandHeader,
-        user: Option<&str>,
+        sender: Sender<'_>,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
         let sequence_step = match command.position {
@@ -79,7 +90,7 @@ impl EntryExecutor<'_> {
         if let Some(step) = &sequence_step {
             step.check_not_late()?;
         }
-        let call = self.run_keyed_command(command, user, payload, &ledger)?;
+        let call = self.run_keyed_command(command, sender, payload, &ledger)?;
         let response = self.response_to_keep(&call.response);
         let cached =
             CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
@@ -102,7 +113,7 @@ impl EntryExecutor<'_> {
     fn run_keyed_command(
         &mut self,
         KeyedCommandHeader { module, session, client, .. }: &KeyedCommandHeader,
-        user: Option<&str>,
+        sender: Sender<'_>,
         payload: &[u8],
         ledger: &KeyLedger,
     ) -> Result<CompletedCall, EarlyExit> {
@@ -120,7 +131,8 @@ impl EntryExecutor<'_> {
         self.check_payload(payload.len())?;
         self.check_budget()?;
         // Users, who are not trusted, may fill only half of the space for responses. The rest is reserved for clients.
-        let bytes_max = if user.is_some() { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
+        let is_user = matches!(sender, Sender::User(_));
+        let bytes_max = if is_user { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
         if ledger.bytes >= bytes_max {
             return Err(Shortage::Keys.into());
         }
@@ -129,7 +141,7 @@ impl EntryExecutor<'_> {
         let has_key_clock = self.level >= levels::KEY_CLOCK;
         let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
-        let call = self.run_command(*session, user, payload, allowed);
+        let call = self.run_command(*session, sender, payload, allowed);
         self.module.context.set_client(None);
         call
     }

@@ -15,7 +15,7 @@ use crate::overlay::Overlay;
 use crate::records::{NotActivated, Timer, half_hash};
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, StateView};
-use crate::user;
+use crate::{correction, user};
 
 /// Calls the module for the operations of an entry, and collects its writes.
 pub(super) struct ModuleRunner<'a> {
@@ -202,6 +202,17 @@ impl EntryExecutor<'_> {
     ) -> Result<CompletedCall, Fault> {
         let write_body = |input: &mut Vec<u8>| user::write_input(input, user, payload);
         self.call(self.active_hash()?, Export::UserCommand, None, tag::COMMAND, write_body)
+    }
+
+    /// Calls the active module with an operator's correction. Otherwise like [`EntryExecutor::call_event`].
+    pub(super) fn call_for_operator(&mut self, payload: &[u8]) -> Result<CompletedCall, Fault> {
+        let write_body = |input: &mut Vec<u8>| input.extend_from_slice(payload);
+        let mut call = self.call_event(None, tag::CORRECTION, write_body)?;
+        // Without the confirmation, the operator is told that nothing has changed. That must hold for any module.
+        if call.response != Response::Success(correction::CONFIRMATION.to_vec()) {
+            call.changes = CallChanges::default();
+        }
+        Ok(call)
     }
 
     fn active_hash(&self) -> Result<ModuleHash, Fault> {

@@ -99,7 +99,8 @@ impl EntryExecutor<'_> {
             return Ok(());
         }
         let now_us = self.meta.time_us;
-        let pause_us = now_us.saturating_sub(first_due_us).clamp(1_000_000, 60_000_000);
+        let late_us = now_us.saturating_sub(first_due_us);
+        let pause_us = late_us.clamp(1_000_000, Timer::RETRY_PAUSE_MAX_US);
         let due_us = now_us.saturating_add(pause_us);
         self.set_timer(event, Timer { due_us, first_due_us, payload })
     }

@@ -266,7 +266,7 @@ impl ScriptRun<'_> {
                 let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
-            (Export::Apply, tag::COMMAND) => self.run(&actions(call.body())),
+            (Export::Apply, tag::COMMAND | tag::CORRECTION) => self.run(&actions(call.body())),
             (Export::UserCommand, tag::COMMAND) => {
                 let (length, rest) = call.body().split_first_chunk().unwrap();
                 self.run(&actions(&rest[u32::from_le_bytes(*length) as usize..]))

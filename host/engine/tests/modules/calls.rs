@@ -308,8 +308,14 @@ fn failed_hook_is_reported_and_a_refused_command_is_not() {
         let input = CallHeader::default().input(tag, |input| input.extend(timer));
         instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
     }
-    let expected = ["a timer of \"expiries\"", "the hook for the end of a session"]
-        .map(|hook| Diagnostic::HookFailed { text: format!("{hook} failed: no\\u{{a}} (code 7)") });
+    let failed = |hook: &str, timer| {
+        let text = format!("{hook} failed: no\\u{{a}} (code 7)");
+        Diagnostic::HookFailed { text, timer }
+    };
+    let expected = [
+        failed("a timer of \"expiries\"", Some(b"expiries\0ann".to_vec())),
+        failed("the hook for the end of a session", None),
+    ];
     assert_eq!(*recorded.0.lock().unwrap(), expected);
 }
 

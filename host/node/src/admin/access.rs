@@ -86,6 +86,11 @@ impl Operator {
         &self.certificate
     }
 
+    /// Returns the operator's name, or `None` without encryption.
+    pub(super) fn authenticated_name(&self) -> Option<&str> {
+        if self.access.is_some() { Some(&self.certificate.name) } else { None }
+    }
+
     fn is_listed(&self) -> bool {
         self.has_listed_key(|_| true)
     }

@@ -376,6 +376,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("alice.admin", "GET", "/v1/log?from=1", ok),
         ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
         ("bob.viewer", "GET", "/v1/data/entries", forbidden),
+        ("bob.viewer", "GET", "/v1/data/timers", forbidden),
         ("vault.backup", "GET", "/v1/status", ok),
         ("vault.backup", "GET", "/v1/log?from=1", ok),
         ("vault.backup", "POST", "/v1/snapshots", ok),
@@ -420,7 +421,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
     // One audit line for each request above that changes something, or reads the data or the log.
-    assert_eq!(text.lines().count(), 14, "{text}");
+    assert_eq!(text.lines().count(), 15, "{text}");
 
     // Strangers do not reach the API.
     let mut stream = connect(certificate(&authority, &foreign, &["eve.admin"])).await.unwrap();

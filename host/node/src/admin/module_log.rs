@@ -86,7 +86,7 @@ pub(super) fn log_line(line: LogLine) -> ModuleLine {
         Diagnostic::Logged { level, text } => {
             ModuleLine { kind: LineKind::Log, level: Some(line_level(level)), text, ..common }
         }
-        Diagnostic::HookFailed { text } => {
+        Diagnostic::HookFailed { text, .. } => {
             ModuleLine { kind: LineKind::Log, level: Some(LineLevel::Error), text, ..common }
         }
         Diagnostic::LogLinesDropped { lines } => {

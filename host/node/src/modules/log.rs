@@ -121,6 +121,28 @@ impl ModuleLog {
         newest
     }
 
+    /// Returns why the last run of the timer with this key has failed, if the log still has that line.
+    pub fn failure_of_timer(&self, key: &[u8]) -> Option<String> {
+        let kept = self.kept();
+        let mut newest_first = kept.lines.iter().rev();
+        while let Some(line) = newest_first.next() {
+            let Diagnostic::HookFailed { text, timer: Some(timer) } = &line.event else { continue };
+            if timer != key {
+                continue;
+            }
+            // The line says only that the module has trapped. An earlier line of the operation has the panic.
+            for earlier in newest_first {
+                if let Diagnostic::Panicked { message, .. } = &earlier.event
+                    && earlier.operation == line.operation
+                {
+                    return Some(format!("{text}: {message}"));
+                }
+            }
+            return Some(text.clone());
+        }
+        None
+    }
+
     /// Records a failed activation, together with the panics and traps that explain it. [`ModuleLog::with_cause`]
     /// describes the arguments.
     pub fn add_failed_activation(
@@ -216,7 +238,7 @@ impl DiagnosticSink for ModuleLog {
 /// Returns the length of the strings in a line.
 pub(super) fn text_bytes(event: &Diagnostic) -> usize {
     match event {
-        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text } => text.len(),
+        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text, .. } => text.len(),
         Diagnostic::LogLinesDropped { .. } => 0,
         Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
         Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
@@ -258,6 +280,26 @@ mod tests {
         assert_eq!(numbers(&log, next_page), [3, 4]);
         let since_us = u64::MAX;
         assert!(numbers(&log, LogSelection { since_us, ..all }).is_empty());
+    }
+
+    #[test]
+    fn failure_of_a_timer_is_its_newest_line_with_the_panic_of_that_operation() {
+        let log = log();
+        let report = |index, event| {
+            let operation = Some(OperationId { index, position: 0 });
+            log.report(DiagnosticOrigin { module: ModuleHash([1; 32]), operation }, event);
+        };
+        let failed = |text: &str, key: &[u8]| Diagnostic::HookFailed {
+            text: text.to_owned(),
+            timer: Some(key.to_vec()),
+        };
+        report(1, failed("refused", b"a"));
+        report(2, Diagnostic::Panicked { message: "a bug".into(), file: "lib.rs".into(), line: 1 });
+        report(2, failed("trapped", b"a"));
+        report(3, failed("refused", b"b"));
+        assert_eq!(log.failure_of_timer(b"a").as_deref(), Some("trapped: a bug"));
+        assert_eq!(log.failure_of_timer(b"b").as_deref(), Some("refused"));
+        assert_eq!(log.failure_of_timer(b"c"), None);
     }
 
     #[test]

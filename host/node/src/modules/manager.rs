@@ -25,6 +25,7 @@ use quorate_storage::reserve::Reserve;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 use quorate_upgrade::background::{self, TableActivity};
+use quorate_upgrade::declared::{self, Declared};
 
 use super::dry_run::Checks;
 use super::error::Error;
@@ -102,6 +103,14 @@ impl ModuleManager {
     /// Returns what the tables of the active module do in the background: converting rows and filling indexes. Blocks.
     pub fn background_work(&self, view: &Arc<dyn StateView>) -> Result<Vec<TableActivity>, Fault> {
         background::activities(view, &*self.deps.engine)
+    }
+
+    /// Returns the collections that the active module declares, if it describes them. Blocks.
+    pub fn declared_collections(
+        &self,
+        state: &dyn StateView,
+    ) -> Result<Option<Vec<Declared>>, Fault> {
+        declared::collections(state, &*self.deps.engine)
     }
 
     /// Waits until a majority has confirmed that this node leads. The state then has every

@@ -196,6 +196,8 @@ pub enum Notification {
 impl Module for Kv {
     const STATE_VERSION: u32 = 2;
     const COLLECTIONS: Collections<Self> = &[&VALUES, &WATCHES, &compat::CONVERTED];
+    /// A correction would not notify the clients that watch its key.
+    const ALLOWS_EDITS: bool = false;
     compat::migrations!();
     type Codec = Bytes;
     type Command = Command;

@@ -28,7 +28,7 @@ async function servePage({ url }, response) {
  * Starts a login provider for the client `page`, and returns its URL. It accepts any name and password.
  *
  * `pages` are the URLs to which it may redirect. Its access tokens are JWTs for `audience`, and expire after
- * `accessTokenTTL` seconds.
+ * `accessTokenTTL` seconds. Those of the user `staff` have the claim `role`, with the value `staff`.
  */
 async function startProvider(pages, audience, accessTokenTTL) {
   const [server, issuer] = await listen();
@@ -47,6 +47,7 @@ async function startProvider(pages, audience, accessTokenTTL) {
     jwks: { keys: [key] },
     pkce: { required: () => true },
     issueRefreshToken: () => true,
+    extraTokenClaims: (_, token) => (token.accountId === "staff" ? { role: "staff" } : undefined),
     clientBasedCORS: () => true,
     features: { resourceIndicators: { useGrantedResource: () => true, getResourceServerInfo: () => api } },
   });

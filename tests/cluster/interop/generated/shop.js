@@ -3,7 +3,7 @@
 //
 // The test runs the whole template: its module on three nodes, its page, and its worker, which charges a fake
 // payment provider. Each seat must be sold once, each order charged once, and every page must end up showing the
-// real data.
+// real data. The page for the staff must show the same sales, and find the orders.
 //
 // nodes.js says how to run this script. If QUORATE_PICTURES names a directory, it also takes screenshots.
 
@@ -116,6 +116,33 @@ function buildProject() {
   return outfile;
 }
 
+/**
+ * Uses the page for the staff, after the ten seats were sold in `orderCount` orders. `buyer` is the page of buyer-0,
+ * who holds the seat D5, and whose order of C4 was declined.
+ */
+async function useStaffPage(staff, buyer, orderCount) {
+  await staff.getByRole("link", { name: "For the staff" }).click();
+  await see(staff, ".total", "€380.00");
+  await see(staff, "main", `${orderCount} paid order`);
+  await picture(staff, "shop-staff");
+
+  await staff.getByLabel("Search").fill("BUY c4");
+  await waitFor("the search finds one order", async () => (await staff.locator(".row").count()) === 1);
+  await see(staff, ".row", "declined");
+
+  // The search and the sum are live.
+  await staff.getByLabel("Search").fill("d5");
+  await see(staff, "main", "No order matches");
+  await buyer.locator("form button").click();
+  await see(staff, ".row", "buyer-0");
+  await see(staff, ".total", "€404.00");
+
+  // A buyer is refused the search and the sum.
+  await buyer.getByRole("link", { name: "For the staff" }).click();
+  await waitFor("both are refused", async () => (await buyer.getByRole("alert").count()) === 2);
+  assert.strictEqual(await buyer.locator(".row, .total").count(), 0);
+}
+
 async function sell(browser) {
   const workerFile = buildProject();
 
@@ -124,7 +151,7 @@ async function sell(browser) {
   const issuer = await startProvider([`${origin}/`], RESOURCE, TOKEN_SECONDS);
   const { urls, killLeader } = await startNodes(
     3,
-    `[users]\nissuer = "${issuer}"\naudience = "${RESOURCE}"\n[http]\norigins = ["${origin}"]\nvisitors = true`,
+    `[users]\nissuer = "${issuer}"\naudience = "${RESOURCE}"\nclaims = ["role"]\n[http]\norigins = ["${origin}"]\nvisitors = true`,
   );
   const slowUrls = await Promise.all(urls.map((url) => relay(url, () => ROUND_TRIP / 2)));
   run("vite/bin/vite.js", ["build", "web", "--outDir", resolve("dist"), "--logLevel", "error"], {
@@ -223,6 +250,10 @@ async function sell(browser) {
   }
   assert.deepStrictEqual(await ask("seats", "visitor"), seats);
 
+  // The staff signs in now, so that the next holds do not expire before it uses its page.
+  const staff = await open(browser, origin);
+  await signIn(staff, "staff");
+
   // A declined card frees its seat again. Then two buyers each hold a seat. With ten sold, 48 of 60 are left.
   const [ann] = buyers;
   await press(ann, "C4");
@@ -234,6 +265,8 @@ async function sell(browser) {
   await see(visitor, "main", "48 seats left");
   await picture(ann, "shop");
   await picture(visitor, "shop-visitor");
+
+  await useStaffPage(staff, ann, orderCount);
 }
 
 withBrowser(sell);

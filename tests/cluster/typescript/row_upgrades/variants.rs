@@ -1,17 +1,18 @@
 //! Twelve variants of one module, written in Rust and in TypeScript, for the model test in `model.rs`.
 //!
-//! The module has a table of rows with an amount, a tag and an owner. A variant combines one of four versions of
-//! the rows ([`Rows`]) with one of three states of the index by tag ([`TagIndex`]). [`Library`] runs the variants
-//! of one language in the simulator.
+//! The module has a table of rows with an amount, a tag, an owner, a list of days, and a text. A variant combines one
+//! of four versions of the rows ([`Rows`]) with one of three states of the indexes ([`Indexes`]). [`Library`] runs the
+//! variants of one language in the simulator.
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::{CompilerProcess, Config, Engine};
-use quorate_guest::Upgrade;
 use quorate_guest::prelude::*;
-use quorate_sim::{Builder, Checks, Sim, SimMachine};
+use quorate_guest::{Totals, Upgrade, words};
+use quorate_sim::{Builder, Checks, Failure, Sim, SimMachine};
 use quorate_tests::{Profile, quorate_binary};
 use serde_json::Value;
 
@@ -30,29 +31,55 @@ pub(super) enum Rows {
     MillsOnly,
 }
 
-/// The unique index of the field `tag`.
+impl Rows {
+    pub(super) const fn state_version(self) -> u32 {
+        match self {
+            Self::Euros => 1,
+            Self::Cents => 2,
+            Self::Mills | Self::MillsOnly => 3,
+        }
+    }
+
+    /// Returns the amount that stands for one euro.
+    pub(super) const fn per_euro(self) -> i64 {
+        match self {
+            Self::Euros => 1,
+            Self::Cents => 100,
+            Self::Mills | Self::MillsOnly => 1000,
+        }
+    }
+}
+
+/// The state of three indexes. The index by tag is unique. Those by day and by word have several entries for a row,
+/// and totals for ranges. They sum the amounts in mills, so an upgrade does not change them.
+///
+/// A fourth index, by owner, is always readable. It has other totals in each state, so deployments must rebuild it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TagIndex {
+pub(super) enum Indexes {
+    /// The index by owner has totals for one value.
     Absent,
-    /// The index is filled in the background. Queries cannot read it yet, and it tolerates duplicates.
+    /// The indexes are filled in the background. Queries cannot read them yet, and tags may be duplicates. The index
+    /// by owner has no totals.
     Staged,
-    /// The index is complete, and refuses duplicates.
+    /// The indexes are complete, and duplicate tags are refused. The index by owner has totals for ranges.
     Readable,
 }
 
+/// The error code of the command `put-and-fail`.
+pub(super) const FAILS_ON_PURPOSE: u32 = 1;
+
 pub(super) const ROWS: [Rows; 4] = [Rows::Euros, Rows::Cents, Rows::Mills, Rows::MillsOnly];
-pub(super) const TAG_INDEXES: [TagIndex; 3] =
-    [TagIndex::Absent, TagIndex::Staged, TagIndex::Readable];
+const INDEXES: [Indexes; 3] = [Indexes::Absent, Indexes::Staged, Indexes::Readable];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Variant {
     pub(super) rows: Rows,
-    pub(super) tag_index: TagIndex,
+    pub(super) indexes: Indexes,
 }
 
 impl Variant {
     /// The variant with which each history begins.
-    pub(super) const FIRST: Self = Self { rows: Rows::Euros, tag_index: TagIndex::Absent };
+    pub(super) const FIRST: Self = Self { rows: Rows::Euros, indexes: Indexes::Absent };
 }
 
 /// All stored keys and values of a module.
@@ -68,16 +95,36 @@ pub(super) trait Library {
 
     fn machine(&mut self) -> &mut SimMachine;
 
-    /// Runs a command. Returns the error code if the module refuses it.
+    /// Runs a command. Returns the code of its error, or of the error that it has handled and responded with.
     fn call(&mut self, command: &Value) -> Option<u32> {
-        let result =
-            self.machine().command_without_session(command.to_string().as_bytes()).unwrap();
-        result.err().map(|failure| failure.code().unwrap())
+        match self.machine().command_without_session(command.to_string().as_bytes()).unwrap() {
+            Ok(response) => serde_json::from_slice::<u32>(&response).ok(),
+            Err(failure) => refusal(Err(failure)),
+        }
     }
 
-    /// Returns the rows as read by key, by a scan, and through each readable index.
-    fn view(&mut self) -> Value {
-        serde_json::from_slice(&self.machine().query(None, br#""view""#).unwrap().unwrap()).unwrap()
+    fn query(&mut self, query: &Value) -> Value {
+        let answer = self.machine().query(None, query.to_string().as_bytes()).unwrap();
+        serde_json::from_slice(&answer.unwrap()).unwrap()
+    }
+
+    /// Returns the error code if the module refuses the correction, as do the next three functions.
+    fn set_as_operator(&mut self, key: u32, json: &str) -> Option<u32> {
+        refusal(self.machine().as_operator().set("rows", &key, json))
+    }
+
+    /// `seen` is the stored value that the operator believes to replace.
+    fn set_having_seen(&mut self, key: u32, json: &str, seen: Option<&[u8]>) -> Option<u32> {
+        let seen = seen.map(<[u8]>::to_vec);
+        refusal(self.machine().as_operator().having_seen(seen).set("rows", &key, json))
+    }
+
+    fn patch_as_operator(&mut self, key: u32, json: &str) -> Option<u32> {
+        refusal(self.machine().as_operator().patch("rows", &key, json))
+    }
+
+    fn delete_as_operator(&mut self, key: u32) -> Option<u32> {
+        refusal(self.machine().as_operator().delete("rows", &key))
     }
 
     /// Lets simulated time pass, so that timers run the background work.
@@ -91,27 +138,36 @@ pub(super) trait Library {
     }
 }
 
+/// Returns the error code of a failure. Panics at a trap.
+fn refusal(result: Result<(), Failure>) -> Option<u32> {
+    result.err().map(|failure| failure.code().unwrap_or_else(|| panic!("{failure}")))
+}
+
 /// A row of versions 1 and 2.
 #[derive(Serialize, Deserialize)]
 struct Row {
-    amount: u64,
+    amount: i64,
     tag: u8,
     owner: u8,
+    days: Vec<u32>,
+    text: String,
 }
 
 /// A row of version 3.
 #[derive(Serialize, Deserialize)]
 struct LaterRow {
-    amount: u64,
+    amount: i64,
     tag: u8,
     owner: u8,
+    days: Vec<u32>,
+    text: String,
     /// The field that version 3 adds. It is always 1.
     room: u8,
 }
 
 impl From<Row> for LaterRow {
-    fn from(Row { amount, tag, owner }: Row) -> Self {
-        Self { amount, tag, owner, room: 1 }
+    fn from(Row { amount, tag, owner, days, text }: Row) -> Self {
+        Self { amount, tag, owner, days, text, room: 1 }
     }
 }
 
@@ -119,32 +175,94 @@ const ROWS_TO_CENTS: Upgrade<Row, Row> =
     Upgrade::new(2, |row: Row| Row { amount: 100 * row.amount, ..row })
         .back(|row| Row { amount: row.amount / 100, ..row });
 const ROWS_TO_MILLS: Upgrade<Row, LaterRow> =
-    Upgrade::new(3, |row: Row| LaterRow { amount: 10 * row.amount, ..row.into() })
-        .back(|LaterRow { amount, tag, owner, .. }| Row { amount: amount / 10, tag, owner });
+    Upgrade::new(3, |row: Row| LaterRow { amount: 10 * row.amount, ..row.into() }).back(
+        |LaterRow { amount, tag, owner, days, text, .. }| Row {
+            amount: amount / 10,
+            tag,
+            owner,
+            days,
+            text,
+        },
+    );
+
+/// Converts bounds such as `{"gt":3,"lte":9}` to a range.
+fn range(bounds: BTreeMap<String, u32>) -> impl RangeBounds<u32> {
+    let bound = |included: &str, excluded: &str| match (bounds.get(included), bounds.get(excluded))
+    {
+        (Some(day), _) => Bound::Included(*day),
+        (_, Some(day)) => Bound::Excluded(*day),
+        _ => Bound::Unbounded,
+    };
+    (bound("gte", "gt"), bound("lte", "lt"))
+}
+
+/// Formats totals as text, because a sum may be too large for a number in JSON.
+fn show(totals: Totals) -> String {
+    format!("count {}, sum {}", totals.count(), totals.sum())
+}
 
 /// Declares one variant in Rust, as `$name::Module`.
 ///
-/// `$row` is the type of its rows, and `$index` is `STAGED`, `READABLE` or nothing. `$upgrades` are the method calls
-/// that declare the upgrades of the table. The query `view` reads the keys 0 to 7, which are all that the model uses.
+/// `$row` is the type of its rows, and `$upgrades` are the method calls that declare the upgrades of the table. The
+/// query `view` reads the keys 0 to 7, which are all that the model uses.
 macro_rules! variant {
-    ($name:ident, $state_version:literal, $row:ty, [$($index:ident)?], $($upgrades:tt)*) => {
-        #[allow(dead_code, reason = "a variant has at most one index of the tag")]
+    ($name:ident, $rows:ident, $indexes:ident, $state_version:literal, $row:ty, $($upgrades:tt)*) => {
         mod $name {
             use super::*;
 
-            const BY_OWNER: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
-            const READABLE: Index<u8, u32, $row> = Index::unique("rows-by-tag", |row| Some(row.tag));
-            const STAGED: Index<u8, u32, $row> = READABLE.staged();
-            const TABLE: Table<u32, $row> =
-                Table::new("rows", &[&BY_OWNER $(, &$index)?]).rows_per_step(1)$($upgrades)*;
+            fn amount_of(row: &$row) -> i128 {
+                row.amount.into()
+            }
+
+            fn mills_of(row: &$row) -> i128 {
+                amount_of(row) * 1000 / i128::from(Rows::$rows.per_euro())
+            }
+
+            const STATE: Indexes = Indexes::$indexes;
+            const WITHOUT_TOTALS: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
+            const BY_OWNER: Index<u8, u32, $row> = match STATE {
+                Indexes::Absent => WITHOUT_TOTALS.with_sum(amount_of),
+                Indexes::Staged => WITHOUT_TOTALS,
+                Indexes::Readable => WITHOUT_TOTALS.with_sum(amount_of).with_ranges(),
+            };
+            const BY_TAG: Index<u8, u32, $row> = Index::unique("rows-by-tag", |row| Some(row.tag));
+            const BY_DAY: Index<u32, u32, $row> =
+                Index::each("rows-by-day", |row: &$row| row.days.clone()).with_sum(mills_of).with_ranges();
+            const BY_WORD: Index<String, u32, $row> =
+                Index::each("rows-by-word", |row: &$row| words(&row.text)).with_sum(mills_of).with_ranges();
+            const STAGED_BY_TAG: Index<u8, u32, $row> = BY_TAG.staged();
+            const STAGED_BY_DAY: Index<u32, u32, $row> = BY_DAY.staged();
+            const STAGED_BY_WORD: Index<String, u32, $row> = BY_WORD.staged();
+            const WITH_INDEXES: Table<u32, $row> = match STATE {
+                Indexes::Absent => Table::new("rows", &[&BY_OWNER]),
+                Indexes::Staged => Table::new("rows", &[&BY_OWNER, &STAGED_BY_TAG, &STAGED_BY_DAY, &STAGED_BY_WORD]),
+                Indexes::Readable => Table::new("rows", &[&BY_OWNER, &BY_TAG, &BY_DAY, &BY_WORD]),
+            };
+            const TABLE: Table<u32, $row> = WITH_INDEXES.rows_per_step(1)$($upgrades)*;
+
+            /// Sets a row, and returns the error code if the table refuses it. The command then still succeeds, so the
+            /// host would keep whatever the refused write has left behind.
+            fn try_insert(cx: &mut Context<Module>, key: u32, row: Row) -> Option<u32> {
+                TABLE.insert(cx, &key, &<$row>::from(row)).err().map(|error| error.code())
+            }
 
             pub(super) struct Module;
 
             #[module(name = "counter", state_version = $state_version, collections(TABLE))]
             impl Module {
                 #[command]
-                fn put(cx: &mut Context<Self>, key: u32, amount: u64, tag: u8, owner: u8) -> Result<()> {
-                    TABLE.insert(cx, &key, &<$row>::from(Row { amount, tag, owner }))
+                fn put(
+                    cx: &mut Context<Self>, key: u32, amount: i64, tag: u8, owner: u8, days: Vec<u32>, text: String,
+                ) -> Result<Option<u32>> {
+                    Ok(try_insert(cx, key, Row { amount, tag, owner, days, text }))
+                }
+
+                #[command]
+                fn put_and_fail(
+                    cx: &mut Context<Self>, key: u32, amount: i64, tag: u8, owner: u8, days: Vec<u32>, text: String,
+                ) -> Result<()> {
+                    try_insert(cx, key, Row { amount, tag, owner, days, text });
+                    Err(Error::new(FAILS_ON_PURPOSE, "on purpose"))
                 }
 
                 #[command]
@@ -153,34 +271,70 @@ macro_rules! variant {
                 }
 
                 #[query]
-                fn view(cx: &ReadContext) -> Result<Vec<(u32, u64, u8, u8)>> {
+                fn view(cx: &ReadContext) -> Result<Vec<(u32, i64, u8, u8)>> {
                     let get = |key| TABLE.get(cx, &key).transpose().map(|row| Ok((key, row?)));
                     let mut rows: Vec<_> = (0..8).filter_map(get).collect();
                     rows.extend(TABLE.iter(cx));
                     rows.extend(TABLE.range_by(cx, &BY_OWNER, ..));
-                    if stringify!($($index)?) == "READABLE" {
-                        rows.extend(TABLE.range_by(cx, &READABLE, ..));
+                    if STATE == Indexes::Readable {
+                        rows.extend(TABLE.range_by(cx, &BY_TAG, ..));
                     }
                     rows.into_iter().map(|row| row.map(|(key, row)| (key, row.amount, row.tag, row.owner))).collect()
+                }
+
+                #[query]
+                fn totals_of_owner(cx: &ReadContext, owner: u8) -> Result<String> {
+                    BY_OWNER.totals(cx, &owner).map(show)
+                }
+
+                #[query]
+                fn totals_of_day(cx: &ReadContext, day: u32) -> Result<String> {
+                    BY_DAY.totals(cx, &day).map(show)
+                }
+
+                #[query]
+                fn totals_of_days(cx: &ReadContext, bounds: BTreeMap<String, u32>) -> Result<String> {
+                    BY_DAY.totals_in(cx, range(bounds)).map(show)
+                }
+
+                #[query]
+                fn keys_of_days(cx: &ReadContext, bounds: BTreeMap<String, u32>) -> Result<Vec<u32>> {
+                    TABLE.range_by(cx, &BY_DAY, range(bounds)).map(|row| row.map(|(key, _)| key)).collect()
+                }
+
+                #[query]
+                fn totals_of_prefix(cx: &ReadContext, prefix: String) -> Result<String> {
+                    BY_WORD.totals_starting_with(cx, &prefix).map(show)
+                }
+
+                #[query]
+                fn search(
+                    cx: &ReadContext, prefix: String, after: Option<String>, limit: u32, descending: bool,
+                ) -> Result<Page<u32>> {
+                    let rows = TABLE.search(cx, &BY_WORD, &prefix);
+                    let rows = if descending { rows.descending() } else { rows };
+                    Ok(rows.page(after.as_deref(), limit)?.map(|(key, _)| key))
                 }
             }
         }
     };
 }
 
-/// Declares the three variants for one version of the rows, one for each [`TagIndex`].
+/// Declares the three variants for one version of the rows, one for each state of the [`Indexes`].
 macro_rules! variants {
-    ([$absent:ident $staged:ident $readable:ident], $state_version:literal, $row:ty, $($upgrades:tt)*) => {
-        variant!($absent, $state_version, $row, [], $($upgrades)*);
-        variant!($staged, $state_version, $row, [STAGED], $($upgrades)*);
-        variant!($readable, $state_version, $row, [READABLE], $($upgrades)*);
+    ($rows:ident, [$absent:ident $staged:ident $readable:ident], $state_version:literal, $row:ty, $($upgrades:tt)*) => {
+        variant!($absent, $rows, Absent, $state_version, $row, $($upgrades)*);
+        variant!($staged, $rows, Staged, $state_version, $row, $($upgrades)*);
+        variant!($readable, $rows, Readable, $state_version, $row, $($upgrades)*);
     };
 }
 
-variants!([euros euros_staged euros_readable], 1, Row,);
-variants!([cents cents_staged cents_readable], 2, Row, .upgrades(&[&ROWS_TO_CENTS]));
-variants!([mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&ROWS_TO_CENTS, &ROWS_TO_MILLS]));
-variants!([mills_only mills_only_staged mills_only_readable], 3, LaterRow, .version(2).upgrades(&[&ROWS_TO_MILLS]));
+variants!(Euros, [euros euros_staged euros_readable], 1, Row,);
+variants!(Cents, [cents cents_staged cents_readable], 2, Row, .upgrades(&[&ROWS_TO_CENTS]));
+variants!(Mills, [mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&ROWS_TO_CENTS, &ROWS_TO_MILLS]));
+variants!(
+    MillsOnly, [mills_only mills_only_staged mills_only_readable], 3, LaterRow, .version(2).upgrades(&[&ROWS_TO_MILLS])
+);
 
 /// A `Sim<M>` of any variant in Rust. Each variant is another type `M`, which this trait hides.
 trait AnySim {
@@ -193,16 +347,16 @@ trait AnySim {
 impl<M: 'static> AnySim for Sim<M> {
     fn deploy(
         self: Box<Self>,
-        Variant { rows, tag_index: index }: Variant,
+        Variant { rows, indexes }: Variant,
     ) -> (Box<dyn AnySim>, Result<(), String>) {
         // Turns the value of the variant into the type of its module.
         macro_rules! choose {
             ($($rows:ident: $absent:ident $staged:ident $readable:ident,)*) => {
-                match (rows, index) {
+                match (rows, indexes) {
                     $(
-                        (Rows::$rows, TagIndex::Absent) => upgrade::<M, $absent::Module>(*self),
-                        (Rows::$rows, TagIndex::Staged) => upgrade::<M, $staged::Module>(*self),
-                        (Rows::$rows, TagIndex::Readable) => upgrade::<M, $readable::Module>(*self),
+                        (Rows::$rows, Indexes::Absent) => upgrade::<M, $absent::Module>(*self),
+                        (Rows::$rows, Indexes::Staged) => upgrade::<M, $staged::Module>(*self),
+                        (Rows::$rows, Indexes::Readable) => upgrade::<M, $readable::Module>(*self),
                     )*
                 }
             };
@@ -251,54 +405,130 @@ impl Library for InRust {
 }
 
 /// The source of all variants in TypeScript. [`source`] replaces the placeholders in capitals.
-const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
+const SOURCE: &str = r#"
+import { type Context, command, defineModule, type Infer, query, Refusal, t, table, words } from "quorate";
 
-const fields = { amount: t.uint(), tag: t.u8(), owner: t.u8() };
+const fields = { amount: t.i64(), tag: t.u8(), owner: t.u8(), days: t.array(t.u32()), text: t.string() };
 const Row = t.object(fields);
 export const LaterRow = t.object({ ...fields, room: t.u8() });
-const rows = table("rows", t.u32(), ROW_TYPE).index("byOwner", t.u8(), (row) => row.owner)TAG_INDEX.rowsPerStep(1)VERSIONS;
+type Fields = Infer<typeof Row>;
+export const amountOf = (row: Fields) => row.amount;
+export const totals = { sum: (row: Fields) => (row.amount * 1000n) / PER_EUROn, ranges: true } as const;
+export const show = (count: number, sum: bigint) => `count ${count}, sum ${sum}`;
+const rows = table("rows", t.u32(), ROW_TYPE)
+  .index("byOwner", t.u8(), (row) => row.owner, OWNER_OPTIONS)OTHER_INDEXES
+  .rowsPerStep(1)VERSIONS;
+
+function trySet(cx: Context, { key, ...row }: Fields & { key: number }): number | null {
+  try {
+    rows.set(cx, key, { ...row, ROOM });
+    return null;
+  } catch (error) {
+    if (error instanceof Refusal) return error.code;
+    throw error;
+  }
+}
 
 export default defineModule({
   stateVersion: STATE_VERSION,
   commands: {
-    put: command({ args: { key: t.u32(), ...fields }, handler: (cx, { key, ...row }) => rows.set(cx, key, { ...row, ROOM }) }),
+    put: command({ args: { key: t.u32(), ...fields }, returns: t.u32().nullable(), handler: trySet }),
+    putAndFail: command({
+      args: { key: t.u32(), ...fields },
+      handler(cx, args) {
+        trySet(cx, args);
+        throw new Refusal(FAILS_ON_PURPOSE, "on purpose");
+      },
+    }),
     remove: command({ args: { key: t.u32() }, handler: (cx, { key }) => rows.delete(cx, key) }),
   },
   queries: {
     view: query({
-      returns: t.json(),
+      returns: t.array(t.tuple(t.u32(), t.i64(), t.u8(), t.u8())),
       handler(cx) {
         const byKey = [0, 1, 2, 3, 4, 5, 6, 7].map((key) => [key, rows.get(cx, key)] as const);
         const all = [...byKey, ...rows.entries(cx), ...rows.byOwner.entries(cx), BY_TAG];
-        return all.flatMap(([key, row]) => (row ? [[key, row.amount, row.tag, row.owner]] : []));
+        return all.flatMap(([key, row]): [number, bigint, number, number][] =>
+          row ? [[key, row.amount, row.tag, row.owner]] : [],
+        );
       },
     }),
+    OWNER_QUERY
+    OTHER_QUERIES
   },
 });
 "#;
-const TO_CENTS: &str = ".upgrade(2, Row, (row) => ({ ...row, amount: 100 * row.amount }), \
-                        { back: (row) => ({ ...row, amount: row.amount / 100 }) })";
-const TO_MILLS: &str = ".upgrade(3, Row, (row) => ({ ...row, amount: 10 * row.amount, room: 1 }), \
-                        { back: ({ room, ...row }) => ({ ...row, amount: row.amount / 10 }) })";
+const OTHER_INDEXES: &str = r#"
+  .index("byTag", t.u8(), (row) => row.tag, { unique: true, staged: IS_STAGED })
+  .indexEach("byDay", t.u32(), (row) => row.days, { totals, staged: IS_STAGED })
+  .indexEach("byWord", t.string(), (row) => words(row.text), { totals, staged: IS_STAGED })"#;
+const OWNER_QUERY: &str = r"totalsOfOwner: query({
+      args: { owner: t.u8() },
+      returns: t.string(),
+      handler: (cx, { owner: eq }) => show(rows.byOwner.count(cx, { eq }), rows.byOwner.bigSum(cx, { eq })),
+    }),";
+const OTHER_QUERIES: &str = r"totalsOfDay: query({
+      args: { day: t.u32() },
+      returns: t.string(),
+      handler: (cx, { day: eq }) => show(rows.byDay.count(cx, { eq }), rows.byDay.bigSum(cx, { eq })),
+    }),
+    totalsOfDays: query({
+      args: { bounds: t.record(t.u32()) },
+      returns: t.string(),
+      handler: (cx, { bounds }) => show(rows.byDay.count(cx, bounds), rows.byDay.bigSum(cx, bounds)),
+    }),
+    keysOfDays: query({
+      args: { bounds: t.record(t.u32()) },
+      returns: t.array(t.u32()),
+      handler: (cx, { bounds }) => rows.byDay.keys(cx, bounds).toArray(),
+    }),
+    totalsOfPrefix: query({
+      args: { prefix: t.string() },
+      returns: t.string(),
+      handler: (cx, { prefix }) => show(rows.byWord.count(cx, { prefix }), rows.byWord.bigSum(cx, { prefix })),
+    }),
+    search: query({
+      args: { prefix: t.string(), after: t.string().nullable(), limit: t.u32(), descending: t.boolean() },
+      returns: t.page(t.u32()),
+      handler(cx, { prefix, after, limit, descending }) {
+        const found = rows.byWord.entries(cx, { prefix });
+        return (descending ? found.descending() : found).map(([key]) => key).page(after, limit);
+      },
+    }),";
+const TO_CENTS: &str = ".upgrade(2, Row, (row) => ({ ...row, amount: 100n * row.amount }), \
+                        { back: (row) => ({ ...row, amount: row.amount / 100n }) })";
+const TO_MILLS: &str = ".upgrade(3, Row, (row) => ({ ...row, amount: 10n * row.amount, room: 1 }), \
+                        { back: ({ room, ...row }) => ({ ...row, amount: row.amount / 10n }) })";
 
 /// Returns the source of a variant in TypeScript.
-fn source(Variant { rows, tag_index: index }: Variant) -> String {
-    let (state_version, versions) = match rows {
-        Rows::Euros => (1, String::new()),
-        Rows::Cents => (2, TO_CENTS.to_owned()),
-        Rows::Mills => (3, format!("{TO_CENTS}{TO_MILLS}")),
-        Rows::MillsOnly => (3, format!(".version(2){TO_MILLS}")),
+fn source(Variant { rows, indexes }: Variant) -> String {
+    let versions = match rows {
+        Rows::Euros => String::new(),
+        Rows::Cents => TO_CENTS.to_owned(),
+        Rows::Mills => format!("{TO_CENTS}{TO_MILLS}"),
+        Rows::MillsOnly => format!(".version(2){TO_MILLS}"),
     };
-    let options = format!("{{ unique: true, staged: {} }}", index == TagIndex::Staged);
-    let tag_index = format!(r#".index("byTag", t.u8(), (row) => row.tag, {options})"#);
-    let by_tag = if index == TagIndex::Readable { "...rows.byTag.entries(cx)" } else { "" };
+    let owner_options = match indexes {
+        Indexes::Absent => "{ totals: { sum: amountOf } }",
+        Indexes::Staged => "{}",
+        Indexes::Readable => "{ totals: { sum: amountOf, ranges: true } }",
+    };
+    let has_room = rows.state_version() == 3;
+    let is_staged = indexes == Indexes::Staged;
+    let is_readable = indexes == Indexes::Readable;
     SOURCE
-        .replace("ROW_TYPE", if state_version == 3 { "LaterRow" } else { "Row" })
-        .replace("ROOM", if state_version == 3 { "room: 1" } else { "" })
-        .replace("TAG_INDEX", if index == TagIndex::Absent { "" } else { &tag_index })
-        .replace("BY_TAG", by_tag)
+        .replace("ROW_TYPE", if has_room { "LaterRow" } else { "Row" })
+        .replace("ROOM", if has_room { "room: 1" } else { "" })
+        .replace("PER_EURO", &rows.per_euro().to_string())
+        .replace("OWNER_OPTIONS", owner_options)
+        .replace("OTHER_INDEXES", if indexes == Indexes::Absent { "" } else { OTHER_INDEXES })
+        .replace("IS_STAGED", &is_staged.to_string())
+        .replace("BY_TAG", if is_readable { "...rows.byTag.entries(cx)" } else { "" })
+        .replace("OWNER_QUERY", if is_staged { "" } else { OWNER_QUERY })
+        .replace("OTHER_QUERIES", if is_readable { OTHER_QUERIES } else { "" })
         .replace("VERSIONS", &versions)
-        .replace("STATE_VERSION", &state_version.to_string())
+        .replace("STATE_VERSION", &rows.state_version().to_string())
+        .replace("FAILS_ON_PURPOSE", &FAILS_ON_PURPOSE.to_string())
 }
 
 /// The variants in TypeScript, which run in the engine.
@@ -319,7 +549,7 @@ impl InTypeScript {
         // Each module contains QuickJS, which takes long to compile. This compiler does that once for all variants.
         let quorate = quorate_binary(Profile::current()).unwrap();
         let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]).patching();
-        let config = Config { modules_max: ROWS.len() * TAG_INDEXES.len(), queries_max: 1 };
+        let config = Config { modules_max: ROWS.len() * INDEXES.len(), queries_max: 1 };
         let engine = Engine::new(config).unwrap().with_compiler(compiler);
         // The comparison with the other library shows that the results are deterministic.
         let checks = Checks { twice: false, ..Checks::default() };
@@ -327,7 +557,7 @@ impl InTypeScript {
 
         let project = Project::counter();
         for rows in ROWS {
-            for variant in TAG_INDEXES.map(|tag_index| Variant { rows, tag_index }) {
+            for variant in INDEXES.map(|indexes| Variant { rows, indexes }) {
                 project.set_module(&source(variant));
                 let code = std::fs::read(project.build()).unwrap();
                 builder = builder.stand_in(&name(variant), &code);

@@ -47,7 +47,8 @@ let renewal: Promise<unknown> | undefined;
 /** Returns the token for a request, or null for a visitor. Renews it if it has expired, or a node has refused it. */
 export async function token(wasRefused: boolean): Promise<string | null> {
   if (!user) return null;
-  if (!provider) return `dev:${user}`;
+  // The test user with the name "staff" also has this role.
+  if (!provider) return user === "staff" ? "dev:staff?role=staff" : `dev:${user}`;
   if (wasRefused || (await provider.getUser())?.expired) {
     // A refresh token may work only once, so all requests wait for the same renewal.
     renewal ??= provider

@@ -1,12 +1,13 @@
 // The page. `quorate dev --watch` writes client.tsx, with the types of the module and the hooks.
 
-import { StrictMode, startTransition, useOptimistic } from "react";
+import { StrictMode, startTransition, useOptimistic, useState } from "react";
 import { createRoot } from "react-dom/client";
 import Shop, { QuorateProvider, skip, useCommand, useConnection, useLive, usePages } from "./client";
 import { signIn, signOut, token, user } from "./login";
 
 const shop = new Shop(import.meta.env.VITE_NODES.split(","), { token });
 const euros = (cents = 0) => (cents / 100).toLocaleString(undefined, { style: "currency", currency: "EUR" });
+const isStaffPage = new URLSearchParams(location.search).has("staff");
 
 function Page() {
   const { isConnected } = useConnection();
@@ -21,13 +22,21 @@ function Page() {
           {user ? `Sign out ${user}` : "Sign in"}
         </button>
       </header>
-      <main>
-        <Seats />
-        <aside>
-          <Cart />
-          {user && <Orders />}
-        </aside>
-      </main>
+      {isStaffPage ? (
+        <main>
+          <Search />
+          <Sales />
+        </main>
+      ) : (
+        <main>
+          <Seats />
+          <aside>
+            <Cart />
+            {user && <Orders />}
+          </aside>
+        </main>
+      )}
+      <footer>{isStaffPage ? <a href="./">Back to the seats</a> : <a href="?staff">For the staff</a>}</footer>
     </>
   );
 }
@@ -130,6 +139,57 @@ function Orders() {
         <button type="button" onClick={loadMore}>
           Older orders
         </button>
+      )}
+      <Problem error={error} />
+    </section>
+  );
+}
+
+/** Finds orders while the staff types. The module refuses all other users. */
+function Search() {
+  const [text, setText] = useState("");
+  const { items, error, isDone, isLoading, loadMore } = usePages(shop.live.search, user ? { text } : skip);
+  return (
+    <section>
+      <h1>Orders</h1>
+      <input
+        type="search"
+        aria-label="Search"
+        placeholder="Email or seat"
+        maxLength={100}
+        value={text}
+        onChange={(event) => setText(event.target.value)}
+      />
+      {!user && <p>Sign in as a member of the staff.</p>}
+      {isDone && items.length === 0 && <p>No order matches.</p>}
+      {items.map(({ id, email, seats, cents, state }) => (
+        <div className="row" key={id}>
+          <b>{seats.join(" ")}</b>
+          <small className="email">{email}</small>
+          {euros(cents)} <span className={`badge ${state}`}>{state}</span>
+        </div>
+      ))}
+      {user && !error && !isDone && !isLoading && (
+        <button type="button" onClick={loadMore}>
+          More orders
+        </button>
+      )}
+      <Problem error={error} />
+    </section>
+  );
+}
+
+/** Shows the staff the sum of all paid orders. */
+function Sales() {
+  const { data: sales, error } = useLive(shop.live.sales, user ? undefined : skip);
+  return (
+    <section>
+      <h2>Sales</h2>
+      {sales && (
+        <p>
+          <b className="total">{euros(sales.cents)}</b>
+          {sales.orders} paid {sales.orders === 1 ? "order" : "orders"}
+        </p>
       )}
       <Problem error={error} />
     </section>

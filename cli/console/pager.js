@@ -1,0 +1,100 @@
+// A list that is read one page at a time, with buttons for the previous and the next page.
+//
+// A node answers with the items of a page, and with a cursor from which the next page continues.
+
+/** @import { Content } from "./elements.js" */
+import { button, showError } from "./actions.js";
+import { create, panel, placeholder, soft } from "./elements.js";
+
+/** A page before the last one can be empty. One click skips at most this many such pages. */
+const EMPTY_PAGES_MAX = 10;
+
+/**
+ * @template Item
+ * @typedef {object} Listing
+ * @property {(cursor: string | undefined) => Promise<{ items: Item[], next?: string }>} read
+ * @property {(items: Item[]) => Content} view Also shows that there are no items.
+ */
+
+export class Pager {
+  #list = panel();
+  #footer = create("div", { class: "buttons pages" });
+  element = create("div", {}, this.#list, this.#footer);
+  /** @type {Listing<any> | null} */
+  #listing = null;
+  /** @type {(string | undefined)[]} The cursor of each page up to the one that is shown. */
+  #trail = [undefined];
+  /** Counts the reads, so that a slow one does not replace the result of a later one. */
+  #reads = 0;
+
+  /**
+   * Shows the first page of a listing. An error appears in place of the items.
+   * @template Item
+   * @param {Listing<Item>} listing
+   */
+  show(listing) {
+    this.#listing = listing;
+    // The items of another listing must not stay while this one is read.
+    this.#list.replaceChildren(placeholder("Reading …"));
+    this.#footer.replaceChildren();
+    return this.#showPage([undefined]);
+  }
+
+  /** Reads the current page again. */
+  reload() {
+    return this.#showPage(this.#trail);
+  }
+
+  /** @param {(string | undefined)[]} trail */
+  async #showPage(trail) {
+    const listing = this.#listing;
+    if (!listing) return;
+    this.#reads += 1;
+    const read = this.#reads;
+    this.#trail = trail;
+    /** @type {string | undefined} */
+    let next;
+    try {
+      const page = await readItems(listing, trail.at(-1));
+      if (read !== this.#reads) return;
+      next = page.next;
+      const isUnfinished = page.items.length === 0 && next !== undefined;
+      const content = isUnfinished
+        ? placeholder("Nothing was found so far. The next page may have something.")
+        : listing.view(page.items);
+      this.#list.replaceChildren(create("div", {}, content));
+    } catch (error) {
+      if (read !== this.#reads) return;
+      showError(this.#list, error);
+    }
+    this.#showFooter(next);
+  }
+
+  /** @param {string | undefined} next */
+  #showFooter(next) {
+    const trail = this.#trail;
+    const isFirst = trail.length === 1;
+    const isLast = next === undefined;
+    if (isFirst && isLast) return this.#footer.replaceChildren();
+    this.#footer.replaceChildren(
+      soft(`Page ${trail.length}`),
+      button("Previous page", this.#list, () => this.#showPage(trail.slice(0, -1)), { disabled: isFirst }),
+      button("Next page", this.#list, () => this.#showPage([...trail, next]), { disabled: isLast }),
+    );
+  }
+}
+
+/**
+ * Reads the page at a cursor, and skips empty pages.
+ * @template Item
+ * @param {Listing<Item>} listing
+ * @param {string | undefined} cursor
+ */
+async function readItems(listing, cursor) {
+  let page = await listing.read(cursor);
+  for (let skipped = 0; skipped < EMPTY_PAGES_MAX; skipped += 1) {
+    if (page.items.length > 0 || page.next === undefined) break;
+    page = await listing.read(page.next);
+  }
+  return page;
+}

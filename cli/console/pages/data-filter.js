@@ -1,0 +1,91 @@
+// The form that selects the rows of a collection: by their keys or through an index, with bounds and an order.
+
+/** @import { Collection, Index } from "../types.js" */
+import { create } from "../elements.js";
+
+/** @typedef {Partial<Record<"index" | "eq" | "prefix" | "from" | "to" | "descending", string>>} RowSelection */
+
+/** The title of each condition. */
+const CONDITIONS = { prefix: "begins with", eq: "is", range: "is between" };
+
+/**
+ * Returns the conditions for a key or field, with the most useful one first.
+ * @param {string[] | null} types The types of its parts. Null if they are unknown.
+ * @returns {(keyof typeof CONDITIONS)[]}
+ */
+function conditionsFor(types) {
+  if (types === null) return ["prefix"];
+  if (types[0] === "string") return ["prefix", "eq", "range"];
+  return types.includes("string") ? ["eq", "prefix", "range"] : ["eq", "range"];
+}
+
+/** @param {Index} index */
+function indexOption({ name, field, unique, staged }) {
+  const isReadable = !staged && field !== null;
+  const remarks = `${unique ? " (unique)" : ""}${staged ? " (staged)" : ""}`;
+  return create("option", { value: name, disabled: !isReadable }, name, remarks);
+}
+
+/** @param {string} label */
+const boundField = (label) =>
+  create("input", { type: "search", "aria-label": label, spellcheck: "false", autocomplete: "off" });
+
+/**
+ * Creates the form. `read` returns the parameters for `/v1/data/rows`.
+ * @param {Collection} collection
+ * @param {() => unknown} apply Called when the user wants to see the selected rows.
+ * @returns {{ element: HTMLElement, read: () => RowSelection }}
+ */
+export function createFilter(collection, apply) {
+  const hasOnlyOneValue = collection.key?.length === 0;
+  if (hasOnlyOneValue) return { element: create("div"), read: () => ({}) };
+
+  const keyOption = create("option", { value: "" }, "Key");
+  const index = create("select", { "aria-label": "Index" }, keyOption, collection.indexes.map(indexOption));
+  const condition = create("select", { "aria-label": "Condition" });
+  const value = boundField("Value");
+  const upperBound = boundField("Last value");
+  const order = create(
+    "select",
+    { "aria-label": "Order", hidden: collection.key === null },
+    create("option", { value: "" }, "ascending"),
+    create("option", { value: "true" }, "descending"),
+  );
+
+  const adaptToCondition = () => {
+    upperBound.hidden = condition.value !== "range";
+  };
+  const adaptToIndex = () => {
+    const chosen = collection.indexes.find(({ name }) => name === index.value);
+    const types = chosen ? chosen.field : collection.key;
+    const options = conditionsFor(types).map((name) => create("option", { value: name }, CONDITIONS[name]));
+    condition.replaceChildren(...options);
+    for (const field of [value, upperBound]) {
+      field.value = "";
+      field.placeholder = types?.join(",") ?? "";
+    }
+    adaptToCondition();
+  };
+  adaptToIndex();
+  index.onchange = () => {
+    adaptToIndex();
+    apply();
+  };
+  condition.onchange = adaptToCondition;
+  order.onchange = apply;
+
+  const read = () => {
+    // An empty field sets no bound.
+    const first = value.value || undefined;
+    const last = upperBound.value || undefined;
+    const bounds = condition.value === "range" ? { from: first, to: last } : { [condition.value]: first };
+    return { index: index.value || undefined, descending: order.value || undefined, ...bounds };
+  };
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    apply();
+  };
+  const controls = [index, condition, value, upperBound, order, create("button", {}, "Search")];
+  return { element: create("form", { class: "buttons filter", onsubmit }, controls), read };
+}

@@ -1,0 +1,82 @@
+// The drawer that shows one row: its fields, the buttons that correct it, and its history.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Collection, Entry } from "../types.js" */
+import { button, needsLeader, showDialog, showError } from "../actions.js";
+import { create, notice, panel, placeholder, soft } from "../elements.js";
+import { bytes, indented } from "../format.js";
+import { decodeEntry, readEntry } from "../stored.js";
+import { entryView } from "../values.js";
+import { correctionsFor, rowTitle } from "./data-edit.js";
+import { historyView } from "./data-history.js";
+
+/**
+ * Shows the drawer until the user closes it.
+ * @param {Cluster} cluster
+ * @param {Collection} collection
+ * @param {string} key
+ * @param {(result: string) => Promise<void>} onCorrected Gets a sentence that says what was changed.
+ */
+export async function showRow(cluster, collection, key, onCorrected) {
+  const output = create("div", { "aria-live": "polite" });
+  const row = create("div", {}, placeholder("Reading …"));
+
+  /** @param {Entry} entry */
+  const correctionButtons = (entry) =>
+    correctionsFor(collection, entry).map(({ title, ask }) => {
+      const correct = async () => {
+        output.replaceChildren();
+        const result = await ask(cluster, collection, entry);
+        if (result) output.replaceChildren(notice("good", result));
+        // Read the row also if the user has left, because somebody else may have changed it.
+        await Promise.all([load(), result && onCorrected(result)]);
+      };
+      return needsLeader(cluster, button(title, output, correct));
+    });
+  const load = async () => {
+    try {
+      const entry = await readEntry(cluster, collection.name, key);
+      if (!entry) return row.replaceChildren(panel(placeholder("This row does not exist any more.")));
+      row.replaceChildren(rowView(collection, entry, correctionButtons(entry)));
+    } catch (error) {
+      showError(row, error);
+    }
+  };
+
+  const closed = new AbortController();
+  const closeButton = create("form", { method: "dialog", class: "close" }, create("button", {}, "Close"));
+  const history = historyView(collection.name, key, closed.signal);
+  load();
+  await showDialog(rowTitle(collection, key), { class: "drawer" }, closeButton, output, row, history);
+  closed.abort();
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Entry} entry
+ * @param {HTMLElement[]} buttons
+ */
+function rowView(collection, entry, buttons) {
+  const { version, text, isJson, fields } = decodeEntry(entry);
+  const isOld = isJson && version < collection.version;
+  const oldVersion = `This row still has version ${version}. The module reads it as version ${collection.version}.`;
+  const json = create(
+    "details",
+    { class: "soft" },
+    create("summary", {}, "As JSON"),
+    panel(create("pre", {}, indented(text))),
+  );
+  return create(
+    "div",
+    {},
+    create(
+      "div",
+      { class: "heading" },
+      soft(`${isJson ? "JSON" : entry.format}, ${bytes(entry.bytes)}`),
+      buttons,
+    ),
+    isOld && notice("unknown", oldVersion),
+    panel(entryView(collection, entry)),
+    fields && json,
+  );
+}

@@ -1,0 +1,167 @@
+// Reads the rows of a collection, and shows them as a table with a column for each field.
+//
+// A *cell* is the JSON of one field of a row. Only a row that is an object in JSON has cells.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Column as TableColumn, Content } from "../elements.js" */
+/** @import { Listing } from "../pager.js" */
+/** @import { SourceView } from "../stored.js" */
+/** @import { Collection, Column, Entries, Entry, Row, Rows } from "../types.js" */
+/** @import { RowSelection } from "./data-filter.js" */
+import { badge, create, soft, table } from "../elements.js";
+import { joinObject } from "../json-text.js";
+import { decodeEntry, readData } from "../stored.js";
+import { columnOf, valueView } from "../values.js";
+
+const PAGE_ROWS = "50";
+
+/** @param {string} name */
+export const collectionTitle = (name) => (name === "-" ? "(no collection)" : name);
+
+/**
+ * @param {Cluster} cluster
+ * @param {Collection} collection
+ * @param {RowSelection} selection
+ * @param {SourceView} source Learns which state each page comes from.
+ * @param {(key: string) => unknown} openRow
+ * @returns {Listing<Row>}
+ */
+export function rowListing(cluster, collection, selection, source, openRow) {
+  const { eq, prefix, from, to } = selection;
+  const hasBounds = [eq, prefix, from, to].some((bound) => bound !== undefined);
+  const empty = hasBounds ? "No row matches." : "There are no rows.";
+  return {
+    async read(after) {
+      const page = await readRows(cluster, collection, selection, after);
+      source.show(page);
+      return { items: page.rows, next: page.next };
+    },
+    view(rows) {
+      const view = table(columnsFor(collection, selection, rows, openRow), rows, empty);
+      return create("div", { class: "rows", onclick: openClickedRow }, view);
+    },
+  };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Collection} collection
+ * @param {RowSelection} selection
+ * @param {string | undefined} after
+ * @returns {Promise<Rows>}
+ */
+async function readRows(cluster, collection, selection, after) {
+  const page = { collection: collection.name, after, limit: PAGE_ROWS };
+  // The route for rows takes bounds only if it knows the types of the key. The route for entries guesses them.
+  const needsGuess = collection.key === null && selection.prefix !== undefined;
+  if (collection.kind !== "unknown" && !needsGuess) {
+    return readData(cluster, "/v1/data/rows", { ...page, ...selection });
+  }
+  /** @type {Entries} */
+  const answer = await readData(cluster, "/v1/data/entries", { ...page, prefix: selection.prefix });
+  return { ...answer, rows: answer.entries.map(rowOfEntry) };
+}
+
+/**
+ * @param {Entry} entry
+ * @returns {Row}
+ */
+function rowOfEntry(entry) {
+  const { version, text, isJson, fields } = decodeEntry(entry);
+  if (!fields) {
+    return { key: entry.key, version, value: { text, cut: false }, format: isJson ? "json" : "text" };
+  }
+  const cells = [...fields].map(([name, json]) => [name, { text: json, cut: false }]);
+  return { key: entry.key, version, cells: Object.fromEntries(cells) };
+}
+
+/**
+ * Makes the whole row act like the button in its first cell, unless the user is selecting text.
+ * @param {Event & { target: Element }} event
+ */
+function openClickedRow({ target }) {
+  if (target.closest("button") || !getSelection()?.isCollapsed) return;
+  target.closest("tr")?.querySelector("button")?.click();
+}
+
+/**
+ * @param {Collection} collection
+ * @param {RowSelection} selection
+ * @param {Row[]} rows
+ * @param {(key: string) => unknown} openRow
+ */
+function columnsFor(collection, selection, rows, openRow) {
+  /** @type {TableColumn<Row>[]} */
+  const columns = [
+    { title: "Key", remark: collection.key?.join(","), value: (row) => keyView(collection, row, openRow) },
+  ];
+  if (selection.index !== undefined) {
+    /** @param {Row} row */
+    const value = (row) => create("bdi", {}, row.field?.join(", "));
+    columns.push({ title: selection.index, remark: "index", value, style: "indexed" });
+  }
+  columns.push(...collection.columns.map((column) => fieldColumn(collection, column, rows)));
+  const hasRest = rows.some((row) => restView(collection, row) !== null);
+  if (hasRest && collection.kind !== "set") {
+    const title = collection.columns.length > 0 ? "Other fields" : "Value";
+    columns.push({ title, value: (row) => restView(collection, row), style: "rest" });
+  }
+  return columns;
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Row} row
+ * @param {(key: string) => unknown} openRow
+ * @returns {Content}
+ */
+function keyView(collection, row, openRow) {
+  const title = row["key-parts"]?.join(", ") || row.key || "Open";
+  const open = create("button", { type: "button", class: "link", onclick: () => openRow(row.key) }, title);
+  const isJson = row.cells !== undefined || row.format === "json";
+  const isOld = isJson && row.version < collection.version;
+  return [open, isOld && " ", isOld && badge("unknown", `v${row.version}`)];
+}
+
+/** @param {Row} row */
+const cellsOf = (row) => new Map(Object.entries(row.cells ?? {}));
+
+/**
+ * @param {Collection} collection
+ * @param {Column} column
+ * @param {Row[]} rows
+ * @returns {TableColumn<Row>}
+ */
+function fieldColumn(collection, column, rows) {
+  /** @param {Row} row */
+  const nameIn = (row) => column.names.find((name) => Object.hasOwn(row.cells ?? {}, name));
+  /** @param {Row} row */
+  const value = (row) => {
+    const name = nameIn(row);
+    const cell = name === undefined ? undefined : row.cells?.[name];
+    if (!cell) return soft("–");
+    // The column describes only rows of the newest version.
+    return valueView(cell, row.version === collection.version ? column : undefined);
+  };
+  const title = rows.map(nameIn).find((name) => name !== undefined) ?? column.names[0];
+  return { title, remark: column.type, value };
+}
+
+/**
+ * Shows the part of a row that has no column: further fields, or a value without cells. Returns null if there is none.
+ * @param {Collection} collection
+ * @param {Row} row
+ */
+function restView(collection, row) {
+  if (row.value) {
+    if (row.format === "json") return valueView(row.value);
+    return create("code", {}, row.format === "hex" && "0x", row.value.text, row.value.cut && "…");
+  }
+  const others = [...cellsOf(row)].filter(([name]) => !columnOf(collection, name));
+  if (others.length === 0 && collection.columns.length > 0) return null;
+  return create(
+    "code",
+    {},
+    joinObject(others.map(([name, { text, cut }]) => [name, cut ? `${text}…` : text])),
+  );
+}

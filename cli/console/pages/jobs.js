@@ -1,0 +1,252 @@
+// The page that shows the work of the module: its jobs, and below them its schedules and timers (`timers.js`).
+//
+// A *queue* is a collection of jobs. The page reads only when the user asks for it, like the page Data.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Column } from "../elements.js" */
+/** @import { Catalog, Collection, Job, JobCounts, JobState } from "../types.js" */
+import { button, needsLeader } from "../actions.js";
+import { askForCorrection } from "../correction.js";
+import { badge, create, detail, facts, heading, notice, prose, short, soft, table } from "../elements.js";
+import { count } from "../format.js";
+import { Pager } from "../pager.js";
+import { readCatalog, readData, readOnce, SourceView, showCatalogError } from "../stored.js";
+import { valueView } from "../values.js";
+import { dueView, errorView, TimerLists } from "./timers.js";
+
+/** @typedef {Collection & { jobs: JobCounts }} Queue */
+
+const PAGE_JOBS = "20";
+/** @type {{ name: JobState, title: string, empty: string }[]} In the order of a job's life. */
+const STATES = [
+  { name: "waiting", title: "Waiting", empty: "No job waits for a worker." },
+  { name: "running", title: "Running", empty: "No job runs." },
+  { name: "pausing", title: "Retrying", empty: "No job waits for its next attempt." },
+  { name: "failed", title: "Failed", empty: "No job has failed." },
+];
+/** Explains an empty list of queues, for the values of `Catalog.described` that need it. */
+const UNKNOWN_QUEUES = new Map([
+  [
+    "no",
+    "The module does not describe its collections, so its jobs are unknown. Run `quorate module update-sdk`.",
+  ],
+  ["old-node", "This node is too old to show jobs, schedules and timers."],
+]);
+
+/**
+ * @param {HTMLElement} main
+ * @param {Cluster} cluster
+ */
+export function openJobs(main, cluster) {
+  const page = new JobsPage(main, cluster);
+  return readOnce(cluster, () => page.reload());
+}
+
+class JobsPage {
+  #cluster;
+  #source = new SourceView();
+  /** Shows errors, and the result of the last "Try again". */
+  #output = create("div", { "aria-live": "polite" });
+  #overview = create("section", { class: "panel", "aria-label": "Queues" });
+  #list = create("section", { "aria-label": "Jobs" });
+  #pager = new Pager();
+  #timers;
+  /** @type {Queue[]} */
+  #queues = [];
+  /** @type {{ queue: string, state: JobState } | null} The jobs that are listed. */
+  #chosen = null;
+
+  /**
+   * @param {HTMLElement} main
+   * @param {Cluster} cluster
+   */
+  constructor(main, cluster) {
+    this.#cluster = cluster;
+    this.#timers = new TimerLists(cluster);
+    const refresh = () => {
+      this.#output.replaceChildren();
+      return this.reload();
+    };
+    main.classList.add("cards");
+    main.append(
+      heading("Jobs", this.#source.remark, button("Refresh", this.#output, refresh)),
+      this.#source.warning,
+      this.#output,
+      this.#overview,
+      this.#list,
+      this.#timers.element,
+    );
+  }
+
+  async reload() {
+    /** @type {Catalog} */
+    let catalog;
+    try {
+      catalog = await readCatalog(this.#cluster);
+    } catch (error) {
+      return showCatalogError(this.#output, error);
+    }
+    this.#source.show(catalog);
+    this.#queues = catalog.collections.flatMap(({ jobs, ...rest }) => (jobs ? [{ ...rest, jobs }] : []));
+    const hasTimerRoute = catalog.described !== "old-node";
+    await Promise.all([this.#showQueues(catalog), hasTimerRoute && this.#timers.reload()]);
+  }
+
+  /** @param {Catalog} catalog */
+  async #showQueues({ described }) {
+    if (this.#queues.length === 0) {
+      const text = UNKNOWN_QUEUES.get(described) ?? "The module has no jobs.";
+      this.#overview.replaceChildren(create("p", { class: "empty" }, prose(text)));
+      return this.#list.replaceChildren();
+    }
+    const chosen = this.#chosen;
+    const queue = this.#queues.find(({ name }) => name === chosen?.queue);
+    if (queue && chosen) return this.#showJobs(queue, chosen.state);
+    // At first, list the jobs that most need attention.
+    for (const { name: state } of STATES.toReversed()) {
+      const found = this.#queues.find(({ jobs }) => Number(jobs[state]) > 0);
+      if (found) return this.#showJobs(found, state);
+    }
+    return this.#showJobs(this.#queues[0], "waiting");
+  }
+
+  /**
+   * @param {Queue} queue
+   * @param {JobState} state
+   */
+  #showJobs(queue, state) {
+    this.#chosen = { queue: queue.name, state };
+    this.#overview.replaceChildren(table(this.#queueColumns(), this.#queues, ""));
+    const tabs = STATES.map(({ name, title }) =>
+      button(title, this.#output, () => this.#showJobs(queue, name), {
+        "aria-pressed": String(name === state),
+      }),
+    );
+    this.#list.replaceChildren(
+      create(
+        "div",
+        { class: "heading" },
+        create("h3", {}, queue.name),
+        soft(),
+        create("div", { class: "tabs" }, tabs),
+      ),
+      this.#pager.element,
+    );
+    const empty = STATES.find(({ name }) => name === state)?.empty ?? "";
+    return this.#pager.show({
+      read: async (after) => {
+        const parameters = { collection: queue.name, state, after, limit: PAGE_JOBS };
+        /** @type {{ jobs: Job[], next?: string }} */
+        const { jobs, next } = await readData(this.#cluster, "/v1/data/jobs", parameters);
+        return { items: jobs, next };
+      },
+      view: (jobs) => table(this.#jobColumns(queue, state), jobs, empty),
+    });
+  }
+
+  /** @returns {Column<Queue>[]} */
+  #queueColumns() {
+    const counts = STATES.map(({ name, title }) => ({
+      title,
+      value: (/** @type {Queue} */ queue) => this.#countButton(queue, name, title),
+      style: "number",
+    }));
+    return [
+      { title: "Queue", value: ({ name }) => name, style: "queue" },
+      ...counts,
+      { title: "Done", value: ({ jobs }) => count(jobs.finished), style: "number" },
+      { title: "Workers", value: workersView, style: "number" },
+    ];
+  }
+
+  /**
+   * Creates a button that shows the number of jobs in a state, and lists them.
+   * @param {Queue} queue
+   * @param {JobState} state
+   * @param {string} title
+   */
+  #countButton(queue, state, title) {
+    const number = queue.jobs[state];
+    const isChosen = this.#chosen?.queue === queue.name && this.#chosen.state === state;
+    const hasFailures = state === "failed" && Number(number) > 0;
+    return button(count(number), this.#output, () => this.#showJobs(queue, state), {
+      class: hasFailures ? "count bad" : "count",
+      "aria-label": `${title} in ${queue.name}: ${number}`,
+      "aria-pressed": String(isChosen),
+    });
+  }
+
+  /**
+   * @param {Queue} queue
+   * @param {JobState} state
+   * @returns {Column<Job>[]}
+   */
+  #jobColumns(queue, state) {
+    /** @type {Column<Job>[]} */
+    const columns = [
+      { title: "Job", value: ({ id }) => create("code", {}, id) },
+      { title: "Payload", value: ({ payload }) => payloadView(payload), style: "third" },
+      {
+        title: state === "failed" ? "Error" : "Last error",
+        value: ({ error }) => errorView(error),
+        style: "wide",
+      },
+      { title: "Attempts", value: attemptsView, style: "number" },
+    ];
+    if (state === "running") {
+      columns.push(
+        { title: "Worker", value: ({ worker }) => worker && short(worker) },
+        { title: "Lease ends", value: ({ due }) => dueView(due) },
+      );
+    }
+    if (state === "pausing") columns.push({ title: "Next attempt", value: ({ due }) => dueView(due) });
+    if (state === "failed" && queue.editable) {
+      /** @param {Job} job */
+      const value = (job) =>
+        needsLeader(
+          this.#cluster,
+          button("Try again", this.#output, () => this.#retry(queue, job)),
+        );
+      columns.push({ title: "", value, style: "actions" });
+    }
+    return columns;
+  }
+
+  /**
+   * @param {Queue} queue
+   * @param {Job} job
+   */
+  async #retry(queue, job) {
+    this.#output.replaceChildren();
+    const effect = "The job gets one more attempt, with the same idempotency key.";
+    const warning = "The module has already handled its failure, and does so again if this attempt fails.";
+    const index = await askForCorrection(this.#cluster, {
+      title: `Try job ${job.id} of ${queue.name} again?`,
+      action: "Try again",
+      content: [
+        facts({ Payload: payloadView(job.payload), Error: errorView(job.error) }),
+        create("p", {}, `${effect} ${warning}`),
+      ],
+      read: () => ({ collection: queue.name, key: job.id, action: "retry" }),
+    });
+    if (index === null) return;
+    const result = `Job ${job.id} of ${queue.name} gets another attempt, as of log entry ${count(index)}.`;
+    this.#output.replaceChildren(notice("good", result));
+    await this.reload();
+  }
+}
+
+/** @param {Queue} queue */
+function workersView({ jobs }) {
+  const lacksWorker = Number(jobs.workers) === 0 && Number(jobs.waiting) > 0;
+  return lacksWorker ? badge("warning", "no worker") : count(jobs.workers);
+}
+
+/** @param {Job["payload"]} payload */
+const payloadView = (payload) => create("div", { class: "excerpt" }, valueView(payload));
+
+/** @param {Job} job */
+const attemptsView = (job) => [
+  count(job.attempt),
+  job.state !== "failed" && detail(`${count(job["attempts-left"])} left`),
+];

@@ -1,0 +1,130 @@
+// The lists of schedules and timers, on the page Jobs.
+//
+// A timer is *failing* if its function has failed, and the cluster repeats it. This can also happen to a schedule, and
+// to the timers with which the module's library ends jobs and sessions.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Column, Content } from "../elements.js" */
+/** @import { Timer } from "../types.js" */
+import { badge, create, detail, heading, soft, table } from "../elements.js";
+import { dateAndTime, duration } from "../format.js";
+import { Pager } from "../pager.js";
+import { readData } from "../stored.js";
+
+const PAGE_TIMERS = "20";
+const UNKNOWN_ERROR = "This node has not logged the error. The next attempt will.";
+
+/**
+ * Shows a time, and its distance from now.
+ * @param {string | null | undefined} time
+ * @returns {Content}
+ */
+export function dueView(time) {
+  if (!time) return soft("–");
+  const seconds = (Date.parse(time) - Date.now()) / 1000;
+  // A module can set a timer beyond the years that the browser reads.
+  if (Number.isNaN(seconds)) return time;
+  return [dateAndTime(time), detail(seconds >= 0 ? `in ${duration(seconds)}` : `${duration(-seconds)} ago`)];
+}
+
+/** @param {string | null | undefined} error */
+export const errorView = (error) => (error ? create("div", { class: "excerpt error" }, error) : soft("–"));
+
+/** @param {Timer} timer */
+const stateView = (timer) => (timer["failing-since"] ? badge("bad", "failing") : badge("unknown", "waiting"));
+
+/** @param {Timer} timer */
+const keyView = ({ key }) => (key ? create("code", {}, key) : soft("–"));
+
+/** @param {Timer} timer */
+function intervalView({ "every-ms": interval }) {
+  if (interval === undefined) return soft("once");
+  return `every ${interval < 1000 ? `${interval} ms` : duration(interval / 1000)}`;
+}
+
+/** @type {{ show: string, title: string, remark: string, empty: string, columns: Column<Timer>[] }[]} */
+const LISTS = [
+  {
+    show: "failing",
+    title: "Failing timers and schedules",
+    remark: "repeated until they succeed",
+    empty: "No timer or schedule is failing.",
+    columns: [
+      { title: "Name", value: ({ name, kind }) => [name, detail(kind)] },
+      { title: "Key", value: keyView, style: "timer-key" },
+      {
+        title: "Error",
+        value: ({ error }) => (error ? errorView(error) : soft(UNKNOWN_ERROR)),
+        style: "wide",
+      },
+      { title: "Failing since", value: (timer) => dueView(timer["failing-since"]) },
+      { title: "Next attempt", value: ({ due }) => dueView(due) },
+    ],
+  },
+  {
+    show: "schedules",
+    title: "Schedules",
+    remark: "",
+    empty: "The module has no schedule.",
+    columns: [
+      { title: "Name", value: ({ name }) => name },
+      { title: "Expression", value: ({ expression }) => create("code", {}, expression), style: "wide" },
+      { title: "State", value: stateView },
+      { title: "Next run", value: ({ due }) => dueView(due) },
+    ],
+  },
+  {
+    show: "waiting",
+    title: "Timers",
+    remark: "earliest first",
+    empty: "No timer is set.",
+    columns: [
+      { title: "Name", value: ({ name }) => name },
+      { title: "Key", value: keyView, style: "wide" },
+      { title: "Fires", value: intervalView },
+      { title: "State", value: stateView },
+      { title: "Due", value: ({ due }) => dueView(due) },
+    ],
+  },
+];
+
+export class TimerLists {
+  /** Stays empty until the first `reload`. */
+  element = create("div");
+  #cluster;
+
+  /** @param {Cluster} cluster */
+  constructor(cluster) {
+    this.#cluster = cluster;
+  }
+
+  /** Shows the first page of each list. */
+  async reload() {
+    this.element.replaceChildren();
+    const reads = LISTS.map(({ show, title, remark, empty, columns }) => {
+      const pager = new Pager();
+      this.element.append(
+        create("section", { "aria-label": title }, heading(title, soft(remark)), pager.element),
+      );
+      return pager.show({
+        read: (after) => this.#read(show, after),
+        view: (timers) => table(columns, timers, empty),
+      });
+    });
+    await Promise.all(reads);
+  }
+
+  /**
+   * @param {string} show
+   * @param {string | undefined} after
+   */
+  async #read(show, after) {
+    /** @type {{ timers: Timer[], next?: string }} */
+    const { timers, next } = await readData(this.#cluster, "/v1/data/timers", {
+      show,
+      after,
+      limit: PAGE_TIMERS,
+    });
+    return { items: timers, next };
+  }
+}

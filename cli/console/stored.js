@@ -1,0 +1,129 @@
+// Reads what the module has stored, for the pages Data and Jobs.
+//
+// The *catalog* lists the collections, with their kinds, columns and indexes. Each read leaves a line in the audit
+// log, so only the user starts one.
+
+/** @import { Cluster } from "./cluster.js" */
+/** @import { Fields } from "./json-text.js" */
+/** @import { Catalog, Collections, DataSource, Entries, Entry } from "./types.js" */
+import { showError } from "./actions.js";
+import { getFromNode, hasCode, queryText } from "./api.js";
+import { create, notice, panel, placeholder } from "./elements.js";
+import { count, isJson, timeOfDay } from "./format.js";
+import { splitObject } from "./json-text.js";
+
+/** A table with upgrades stores this before the JSON of a row, as in `v2 {"room":1}`. */
+const VERSION_MARKER = /^v(\d+) /;
+
+/**
+ * Reads from the leader. Without one, it reads the newest data that is left, and the answer says so.
+ * @param {Cluster} cluster
+ * @param {string} path
+ * @param {Record<string, string | undefined>} parameters
+ */
+export function readData(cluster, path, parameters = {}) {
+  const stale = cluster.leader ? undefined : "true";
+  return getFromNode(cluster.readerId(), `${path}?${queryText({ ...parameters, stale })}`);
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Promise<Catalog>}
+ */
+export async function readCatalog(cluster) {
+  try {
+    return await readData(cluster, "/v1/data/catalog");
+  } catch (error) {
+    if (!hasCode(error, "not-found")) throw error;
+    return readCatalogOfOldNode(cluster);
+  }
+}
+
+/**
+ * A node of release 0.1.3 or older knows only the names of the collections.
+ * @param {Cluster} cluster
+ * @returns {Promise<Catalog>}
+ */
+async function readCatalogOfOldNode(cluster) {
+  /** @type {Collections} */
+  const answer = await readData(cluster, "/v1/data").catch((error) => {
+    throw hasCode(error, "not-found") ? new Error("this node is too old to show its data") : error;
+  });
+  const unknown = { kind: "unknown", key: null, codec: "", version: 1, editable: false };
+  const collections = answer.collections.map((named) => ({ ...named, ...unknown, columns: [], indexes: [] }));
+  return { ...answer, described: "old-node", collections };
+}
+
+/**
+ * Reads a whole value. Returns null if the key has none.
+ * @param {Cluster} cluster
+ * @param {string} collection
+ * @param {string} key
+ */
+export async function readEntry(cluster, collection, key) {
+  /** @type {Entries} */
+  const { entries } = await readData(cluster, "/v1/data/entries", { collection, key });
+  // If the key is absent, the node offers a similar one, such as the string "42" for the number 42.
+  return entries.find((entry) => entry.key === key) ?? null;
+}
+
+/**
+ * @typedef {object} StoredValue
+ * @property {number} version The version of the row's type.
+ * @property {string} text The value without the marker of its version.
+ * @property {boolean} isJson
+ * @property {Fields | null} fields Null unless the value is an object in JSON.
+ */
+
+/**
+ * @param {Entry} entry
+ * @returns {StoredValue}
+ */
+export function decodeEntry({ format, value, cut }) {
+  const marker = VERSION_MARKER.exec(value);
+  const json = value.slice(marker?.[0].length ?? 0);
+  if (format !== "hex" && !cut && isJson(json)) {
+    return { version: Number(marker?.[1] ?? 1), text: json, isJson: true, fields: splitObject(json) };
+  }
+  const text = `${format === "hex" ? "0x" : ""}${value}${cut ? "…" : ""}`;
+  return { version: 1, text, isJson: false, fields: null };
+}
+
+/**
+ * Returns the function that refreshes a page. It reads only once, as soon as a node answers.
+ * @param {Cluster} cluster
+ * @param {() => Promise<void>} read
+ */
+export function readOnce(cluster, read) {
+  let hasRead = false;
+  return async () => {
+    if (hasRead) return;
+    // This throws while no node answers. The next refresh tries again.
+    cluster.readerId();
+    hasRead = true;
+    await read();
+  };
+}
+
+/** Says which state a page shows, and warns if no leader has confirmed it. */
+export class SourceView {
+  remark = create("span", { class: "soft source" });
+  warning = create("div");
+
+  /** @param {DataSource} source */
+  show({ "node-id": node, index, stale }) {
+    this.remark.textContent = `from node ${node} at log entry ${count(index)}, read at ${timeOfDay(Date.now())}`;
+    const text = `No leader has confirmed this data. It is what node ${node} has, and may be out of date.`;
+    this.warning.replaceChildren(stale ? notice("warning", text) : "");
+  }
+}
+
+/**
+ * Shows why the catalog could not be read. The refusal of a viewer is no failure.
+ * @param {Element} output
+ * @param {unknown} error
+ */
+export function showCatalogError(output, error) {
+  if (!hasCode(error, "not-allowed") || !(error instanceof Error)) return showError(output, error);
+  output.replaceChildren(panel(placeholder(`Your identity cannot open this page: ${error.message}`)));
+}

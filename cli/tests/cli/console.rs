@@ -1,0 +1,87 @@
+//! Tests what the server of `quorate console` tells its page about the application, without a browser.
+//!
+//! The cluster is one node of `quorate dev`, which keeps an archive. The page reaches its admin API as `/nodes/1/PATH`.
+
+use std::process::Command;
+
+use quorate_tests::tally::Tally;
+use quorate_tests::{Process, succeed};
+use serde_json::{Value, json};
+
+use crate::dev::{Dev, start_with};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+/// The archive of another cluster.
+const OTHER_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/releases/archive-1");
+
+/// A running `quorate console`.
+struct Console {
+    _process: Process,
+    address: String,
+    secret: String,
+}
+
+impl Console {
+    fn start(dev: &Dev, flags: &[&str]) -> Self {
+        let mut command = Command::new(QUORATE);
+        command.args(["console", "--port", "0", "--endpoints", &dev.endpoint, "--timeout", "30s"]);
+        let (process, mut output) = Process::with_output(command.args(flags));
+        let line = output.next().unwrap().unwrap();
+        let (address, secret) =
+            line.strip_prefix("console ").unwrap().split_once("/?key=").unwrap();
+        Self { _process: process, address: address.to_owned(), secret: secret.to_owned() }
+    }
+
+    fn get(&self, path: &str) -> Value {
+        let url = format!("{}{path}", self.address);
+        let authorization = format!("Authorization: Bearer {}", self.secret);
+        succeed(Command::new("curl").args(["-sS", &url, "-H", &authorization])).parse().unwrap()
+    }
+}
+
+/// The module tally counts the name `a` under the key `aa`, which is in no collection.
+#[test]
+fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let module = folder.path().join("tally.wasm");
+    std::fs::write(&module, Tally::new(1, 1).wasm()).unwrap();
+    let dev = start_with(Command::new(QUORATE), 1, &["--module", module.to_str().unwrap()]);
+    dev.json(&["call", "--hex", "61"]);
+    let last = dev.json(&["call", "--hex", "61"]);
+
+    let path = "/history?collection=-&key=aa";
+    let history = Console::start(&dev, &[]).get(path);
+    let changes = &history["changes"];
+    assert_eq!(changes[0]["index"], last["commit-index"], "{history}");
+    assert_eq!(changes[0]["before"], changes[1]["after"]);
+    assert_eq!(changes[1]["before"], Value::Null);
+    assert_eq!(history["is-current"], true);
+    assert_eq!(history["searched"].as_array().unwrap().len(), 1);
+
+    let refusal = Console::start(&dev, &["--from", OTHER_ARCHIVE]).get(path).to_string();
+    assert!(refusal.contains("no backup of this cluster"), "{refusal}");
+}
+
+#[test]
+#[ignore = "soak"]
+fn module_in_rust_shows_its_tables_and_jobs() {
+    let dev = start_with(Command::new(QUORATE), 1, &["--module", "work-queue"]);
+    dev.json(&["call", r#"{"submit":{"capability":"resize=v1","payload":"cat.png"}}"#]);
+    let console = Console::start(&dev, &[]);
+    // The console learns the addresses of the nodes with their status.
+    console.get("/status");
+
+    let catalog = console.get("/nodes/1/v1/data/catalog");
+    let collections = catalog["collections"].as_array().unwrap();
+    let find = |name: &str| collections.iter().find(|collection| collection["name"] == name);
+    assert_eq!(find("results-by-job"), None);
+    let results = find("results").unwrap();
+    assert_eq!(results["columns"][0], json!({"names": ["job"], "type": "u64"}));
+    let index =
+        json!({"name": "results-by-job", "field": ["u64"], "unique": false, "staged": false});
+    assert_eq!(results["indexes"], json!([index]));
+    assert_eq!(find("jobs").unwrap()["jobs"]["waiting"], 1);
+
+    let waiting = console.get("/nodes/1/v1/data/jobs?collection=jobs&state=waiting");
+    assert_eq!(waiting["jobs"][0]["payload"]["text"], r#""cat.png""#, "{waiting}");
+}

@@ -1,0 +1,195 @@
+// Carries out an operator's *correction*: the change of one row, or another attempt at a failed job
+// (docs/internals/module-abi.md, "Corrections").
+//
+// A correction writes through the collection, as the author's code would. So indexes and row versions hold. It names
+// the stored value that the operator has *seen*, and fails if the row has a different one.
+//
+// The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
+// So the host sends each *meaning* of the text, and this file chooses one.
+
+import type { Context } from "../context.ts";
+import { malformedPayload, Refusal, refusalOf } from "../errors.ts";
+import { checkOwned, partitioning, placeText, relyOnPlace } from "../place.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { BAD, reason } from "../types/mismatch.ts";
+import { isObject } from "../types/object.ts";
+import { nothing } from "../types/scalars.ts";
+import { refusingUnknown } from "../types/unknown-fields.ts";
+import { keysOf, valuesOf } from "./collection.ts";
+import { allowsEdits, type EditableRows, findEditable } from "./editable.ts";
+import { versionOf, withoutVersion } from "./row-versions.ts";
+import { KEY_BYTES_MAX } from "./store.ts";
+import type { Stored } from "./stored.ts";
+import { keyFields } from "./stored-type.ts";
+
+/** The response to a correction. Older libraries ignore the call, and respond with nothing. */
+const CONFIRMATION = "corrected";
+/** The types of a meaning that the operator has given as bytes. */
+const ANY_TYPES = "any";
+/** The actions, by their number in the input. */
+const ACTIONS = [undefined, "set", "patch", "delete", "retry"] as const;
+
+/** Reads the fields of the input in order. */
+interface Input {
+  integer(width: number): number;
+  bytes(): Bytes;
+}
+
+interface Correction {
+  action: "set" | "patch" | "delete" | "retry";
+  collection: string;
+  /** The key as the operator has written it, or the id of a job. */
+  key: string;
+  /** The JSON of the new row, or of the changed fields. */
+  value: Bytes;
+  /** `undefined` if the operator has seen no row. */
+  seen: Bytes | undefined;
+  /** The partition key of a new row. */
+  partitionKey: string | undefined;
+  /** The most likely one comes first. `types` are those of the key's fields, such as `string,u32`. */
+  meanings: { types: string; bytes: Bytes }[];
+}
+
+interface StoredRow {
+  key: Bytes;
+  value: Bytes;
+}
+
+/** Passes the correction in the input to its collection, and returns the response. */
+export function runCorrection(cx: Context, input: Input): Bytes {
+  const correction = readCorrection(input);
+  if (correction === undefined) return "";
+  const name = correction.collection;
+  const editable = findEditable(name);
+  if (!editable) throw forbidden(`${name} is not a table, map, set, item or list of jobs of the module`);
+  if (!allowsEdits(name)) throw forbidden(`the module forbids corrections of ${name}`);
+  if (correction.action === "retry") {
+    if (!editable.jobs) throw forbidden(`${name} has no jobs`);
+    editable.jobs.retryFailed(cx, BigInt(correction.key));
+  } else {
+    if (!editable.rows) throw forbidden(`the jobs of ${name} can only be tried again`);
+    correctRow(cx, editable.rows, correction);
+  }
+  return CONFIRMATION;
+}
+
+/** Returns `undefined` for an action that only newer hosts have. */
+function readCorrection(input: Input): Correction | undefined {
+  const action = ACTIONS[input.integer(1)];
+  if (action === undefined) return undefined;
+  const text = () => host.fromUtf8(input.bytes());
+  const isPresent = () => input.integer(1) === 1;
+  return {
+    action,
+    collection: text(),
+    key: text(),
+    value: input.bytes(),
+    seen: isPresent() ? input.bytes() : undefined,
+    partitionKey: isPresent() ? text() : undefined,
+    meanings: Array.from({ length: input.integer(4) }, () => ({ types: text(), bytes: input.bytes() })),
+  };
+}
+
+function correctRow(cx: Context, rows: EditableRows, correction: Correction): void {
+  const { action, collection: name } = correction;
+  // Timers may have the same name as a map.
+  const stored = registry.stored.find((other) => other.name === name && other.kind !== "timers") as Stored;
+  const row = findRow(correction);
+  checkUnchanged(stored, row, correction.seen);
+
+  if (!row && action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
+  const key = keysOf(name, stored.key).decode(row?.key ?? newKey(stored, correction));
+  // Each partition has its own value of an item.
+  if (partitioning.isUsed && !row && stored.kind !== "item") checkPartition(correction.partitionKey);
+
+  if (action === "delete") {
+    rows.delete(cx, key);
+    return;
+  }
+  const given = parseJson(correction.value);
+  const json = row && action === "patch" ? patched(stored, row, given) : given;
+  // A set has no values, so the operator gives `null`.
+  const value = refusingUnknown((stored.value ?? nothing).read, json);
+  if (value === BAD) throw malformedPayload("value", reason());
+  rows.set(cx, key, value);
+}
+
+/** Returns the row of the first meaning that has one, as `quorate data get` does. */
+function findRow({ collection, meanings }: Correction): StoredRow | undefined {
+  for (const { bytes } of meanings) {
+    const key = `${collection}\0${bytes}`;
+    const value = key.length <= KEY_BYTES_MAX ? host.get(key) : undefined;
+    if (value !== undefined) return { key, value };
+  }
+  return undefined;
+}
+
+/** Throws unless the row is as the operator has seen it. An upgrade in the background does not count as a change. */
+function checkUnchanged(stored: Stored, row: StoredRow | undefined, seen: Bytes | undefined): void {
+  const changed = (problem: string) => new Refusal(Refusal.VALUE_CHANGED, problem);
+  if (row?.value === seen) return;
+  if (row === undefined) throw changed("the row was deleted since it was read");
+  if (seen === undefined) throw changed("a row with this key exists already");
+  if (!isUpgradeOf(stored, row.value, seen)) throw changed("the row has changed since it was read");
+}
+
+/** Returns true if the table's upgrades turn the value `seen` into `current`. */
+function isUpgradeOf({ versions }: Stored, current: Bytes, seen: Bytes): boolean {
+  if (!versions || versionOf(seen) >= versionOf(current)) return false;
+  try {
+    return versions.upgraded(seen) === versions.upgraded(current);
+  } catch (error) {
+    if (error instanceof Refusal) return false;
+    throw error;
+  }
+}
+
+/** Returns the stored key for a new row: the first meaning that has the types of the collection's keys. */
+function newKey({ name, key: keyType }: Stored, correction: Correction): Bytes {
+  const keys = keysOf(name, keyType);
+  // Operators write a timestamp as a u64.
+  const ownTypes = keyFields(keyType).join(",").replaceAll("timestamp", "u64");
+  for (const { types, bytes } of correction.meanings) {
+    const hasOwnTypes = types === ownTypes || types === ANY_TYPES;
+    if (hasOwnTypes && !refusalOf(() => keys.decode(keys.prefix + bytes))) return keys.prefix + bytes;
+  }
+  if (correction.key === "") throw malformedPayload("key", `a row of ${name} needs a key`);
+  throw malformedPayload("key", `\`${correction.key}\` does not have the type of the keys of ${name}`);
+}
+
+/**
+ * Throws unless a new row belongs to this partition. Only the author's code knows the partition key of a row, so the
+ * operator must name it.
+ */
+function checkPartition(partitionKey: string | undefined): void {
+  const place = relyOnPlace();
+  if (partitionKey !== undefined) {
+    checkOwned(place, partitionKey);
+  } else if (place !== undefined && place.count > 1) {
+    const message = `this is ${placeText(place)}, so a new row needs its partition key`;
+    throw new Refusal(Refusal.WRONG_PARTITION, message);
+  }
+}
+
+/** Returns the parsed JSON of a row in which the fields of `patch` replace the old ones. */
+function patched({ name, value: type, versions }: Stored, row: StoredRow, patch: unknown): unknown {
+  const values = versions ?? (type && valuesOf(name, type));
+  // Encoding the row again gives it the newest version, and the current names of its fields.
+  const fields = values && host.fromJson(withoutVersion(values.encode(values.decode(row.value))));
+  if (!isObject(fields)) throw malformedPayload("patch", `this value of ${name} is not a JSON object`);
+  if (!isObject(patch)) throw malformedPayload("patch", "expected a JSON object");
+  return { ...fields, ...patch };
+}
+
+function parseJson(json: Bytes): unknown {
+  try {
+    return host.fromJson(json);
+  } catch (error) {
+    throw error instanceof SyntaxError ? malformedPayload("value", error.message) : error;
+  }
+}
+
+function forbidden(message: string): Refusal {
+  return new Refusal(Refusal.FORBIDDEN, message);
+}

@@ -1,0 +1,44 @@
+// Records which collections an operator may correct with `quorate data`. correction.ts carries the corrections out.
+
+import type { Context } from "../context.ts";
+import { declare, registry } from "../registry.ts";
+import type { JobScheduler } from "./job-scheduler.ts";
+
+export interface EditOptions {
+  /**
+   * `false` forbids corrections by operators, and retries of failed jobs. Use this if a rule spans several rows, or if
+   * the module makes up for a failed job. It prevents only mistakes, because an operator can deploy other code.
+   */
+  edits?: boolean;
+}
+
+/** The methods with which a correction writes to a table, map, set or item. */
+export interface EditableRows {
+  set(cx: Context, key: unknown, value: unknown): void;
+  delete(cx: Context, key: unknown): void;
+}
+
+/** A collection whose kind can carry out corrections. It has either rows or jobs. */
+export interface Editable {
+  readonly name: string;
+  readonly options: EditOptions | undefined;
+  readonly rows?: EditableRows;
+  readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed">;
+}
+
+/** The option `edits` of `defineModule`. `start` sets it. */
+export const moduleEdits = { areAllowed: true };
+
+export function declareEditable(editable: Editable): void {
+  declare(registry.editable, editable, `the collection ${editable.name}`);
+}
+
+export function findEditable(name: string): Editable | undefined {
+  return registry.editable.find((editable) => editable.name === name);
+}
+
+/** Returns true if operators may correct the collection with this name. */
+export function allowsEdits(name: string): boolean {
+  const editable = findEditable(name);
+  return moduleEdits.areAllowed && editable !== undefined && editable.options?.edits !== false;
+}

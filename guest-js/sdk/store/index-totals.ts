@@ -1,0 +1,83 @@
+// The author's interface to count the entries of an index, and to sum their *amounts*, without a scan. totals.ts stores
+// these *totals*.
+
+import type { ReadContext } from "../context.ts";
+import { phase } from "../registry.ts";
+import { isObject } from "../types/object.ts";
+import type { Keys } from "./collection.ts";
+import { type Bounds, spanOf } from "./range.ts";
+import { StoredTotals, type Total } from "./totals.ts";
+
+/** `true` keeps the number of rows for each field. An object keeps that too, and what it names. */
+export type TotalsOption<V> =
+  | true
+  | {
+      /** Returns the amount that a row adds to the sum. It must be an integer, and depend only on the row. */
+      sum?: (row: V) => number | bigint;
+      /** Also keeps totals for ranges, prefixes and the whole index. A write then changes up to seven totals, not one. */
+      ranges?: boolean;
+    };
+
+/** The arguments that select fields, for the option `T`. */
+type Selection<F, T> = T extends { ranges: true } ? [bounds?: Bounds<F>] : [bounds: { eq: F }];
+
+interface Counts<S extends unknown[]> {
+  /** Returns the number of entries within the bounds. With `indexEach`, a row can have several. */
+  count(cx: ReadContext, ...selection: S): number;
+}
+
+interface Sums<S extends unknown[]> {
+  /** Returns the sum of the amounts within the bounds. Throws a RangeError if a `number` cannot hold it exactly. */
+  sum(cx: ReadContext, ...selection: S): number;
+  /** As `sum`, for a sum of any size. */
+  bigSum(cx: ReadContext, ...selection: S): bigint;
+}
+
+/** The methods that an index with the field `F` gets from the option `T`. */
+export type TotalsMethods<F, T> = T extends undefined
+  ? unknown
+  : Counts<Selection<F, T>> & (T extends { sum: unknown } ? Sums<Selection<F, T>> : unknown);
+
+/** Checks the option `totals` of an index, and returns the totals that it describes. */
+export function storedTotalsOf<V>(index: string, option: TotalsOption<V>): StoredTotals {
+  if (option === true) return new StoredTotals(index, { hasSum: false, hasRanges: false });
+  const { sum, ranges = false, ...unknown } = option;
+  const hasValidParts = (sum === undefined || typeof sum === "function") && typeof ranges === "boolean";
+  if (!isObject(option) || !hasValidParts || Object.keys(unknown).length > 0) {
+    throw new TypeError(
+      `the totals of ${index} must be true, or like { sum: (row) => row.cents, ranges: true }`,
+    );
+  }
+  return new StoredTotals(index, { hasSum: sum !== undefined, hasRanges: ranges });
+}
+
+/** Returns the methods for an index. Each throws if it needs totals that the index lacks. */
+export function totalsMethods<F>(fields: Keys<F>, totals: StoredTotals | undefined) {
+  const { name, prefix } = fields;
+  const read = (bounds: Bounds<F> | undefined): Total => {
+    if (!totals) throw new TypeError(`the index ${name} has no totals: add that option`);
+    if (phase.current === "migrating") {
+      throw new TypeError(`a migration cannot read the totals of ${name}, which are filled after it`);
+    }
+    const { start, end, keyEnd } = spanOf(fields, bounds);
+    const isOneField = keyEnd !== undefined && start < end;
+    if (isOneField) return totals.ofField(start.slice(prefix.length));
+    if (keyEnd === undefined && !totals.hasRanges) {
+      throw new TypeError(`the index ${name} has totals only for { eq: field }: add ranges: true`);
+    }
+    return totals.ofEntries(start, end);
+  };
+  const readSum = (bounds: Bounds<F> | undefined) => {
+    if (!totals?.hasSum) throw new TypeError(`the index ${name} has no sum: add it to the option totals`);
+    return read(bounds).sum;
+  };
+  return {
+    count: (_cx: ReadContext, bounds?: Bounds<F>) => read(bounds).count,
+    bigSum: (_cx: ReadContext, bounds?: Bounds<F>) => BigInt(readSum(bounds)),
+    sum(_cx: ReadContext, bounds?: Bounds<F>) {
+      const sum = readSum(bounds);
+      if (Number.isSafeInteger(Number(sum))) return Number(sum);
+      throw new RangeError(`the sum of ${name} is ${sum}, which a number cannot hold exactly: use bigSum`);
+    },
+  };
+}

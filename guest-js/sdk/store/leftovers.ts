@@ -1,0 +1,66 @@
+// Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
+// stored under its name. A version without these totals may have changed the entries alone. So the totals cannot be
+// repaired, and the index is filled from nothing.
+//
+// Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
+// marker is the prefix of the index's totals. Writes leave a staged index with totals alone while it has a marker.
+
+import { Refusal } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { type Budget, visit } from "./budget.ts";
+import { type IndexDescription, prefixOf } from "./collection.ts";
+import { firstKey } from "./cursor.ts";
+import { put, remove } from "./store.ts";
+import { isValueOfEntry, prefixOfTotals } from "./totals.ts";
+
+/** Stores the marker if there are leftovers. Call this for an index that the previous version has not kept. */
+export function beginClearing({ name, totals }: IndexDescription): void {
+  const marker = prefixOfTotals(name);
+  const hasOldTotals = firstKey(marker) !== undefined;
+  const hasOldEntries = totals !== undefined && firstKey(prefixOf(name)) !== undefined;
+  if (hasOldTotals || hasOldEntries) put(marker, prefixOf(name));
+}
+
+export function isClearing(index: string): boolean {
+  return host.has(prefixOfTotals(index));
+}
+
+/** Deletes leftovers until the budget ends. Returns true if none are left. */
+export function continueClearing(index: string, budget: Budget): boolean {
+  const marker = prefixOfTotals(index);
+  const from = host.get(marker);
+  if (from === undefined) return true;
+  const next = deleteWithTotals(index, from, budget, (value) => checkValueOfEntry(index, value));
+  if (next === undefined) remove(marker);
+  else put(marker, next);
+  return next === undefined;
+}
+
+/**
+ * Deletes the entries of a collection or index, and then its totals, from the stored key `from` on. Returns the key at
+ * which to continue, if the budget ends first. `checkValue` can refuse to delete an entry.
+ */
+export function deleteWithTotals(
+  name: string,
+  from: Bytes,
+  budget: Budget,
+  checkValue?: (value: Bytes) => void,
+): Bytes | undefined {
+  const totals = prefixOfTotals(name);
+  const areEntriesDeleted = from.startsWith(totals);
+  if (!areEntriesDeleted) {
+    const next = visit(prefixOf(name), from, budget, (key, value) => {
+      checkValue?.(value);
+      remove(key);
+    });
+    if (next !== undefined) return next;
+  }
+  return visit(totals, from, budget, remove);
+}
+
+/** Throws if a value under the name of an index belongs to another collection of the same name. */
+export function checkValueOfEntry(index: string, value: Bytes): void {
+  if (isValueOfEntry(value)) return;
+  const message = `the index ${index} has the name of another collection: rename the index`;
+  throw new Refusal(Refusal.MALFORMED_STATE, message);
+}

@@ -1,0 +1,92 @@
+// *Corrections*: an operator changes one row, or has a failed job tried again. The collections are in
+// modules/corrections.ts. `guest-sdk/tests/collections/corrections.rs` has the same cases for Rust.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Refusal } from "quorate";
+import { simulate } from "quorate/test";
+import clinic, { mails } from "./modules/corrections.ts";
+
+const ANN = '{"phone":"+1","cents":100}';
+
+const start = () => simulate(clinic, { module: "corrections" });
+
+test("a correction keeps the index and all digits", async () => {
+  const sim = await start();
+  await sim.operator.set("visits", "1", ANN);
+  await sim.operator.patch("visits", "1", '{"cents":18446744073709551615}');
+  await sim.operator.patch("visits", "1", '{"phone":"+2"}');
+  const stored = new Map(await sim.data()).get("visits\0\0\0\0\0\0\0\0\x01");
+  assert.equal(stored, '{"phone":"+2","cents":18446744073709551615,"room":null}');
+  assert.deepEqual(await sim.query.visitOf("+1"), []);
+  assert.deepEqual(await sim.query.visitOf("+2"), [1]);
+
+  await sim.operator.delete("visits", "1");
+  assert.deepEqual(await sim.data(), []);
+  await assert.rejects(sim.operator.delete("visits", "1"), { code: Refusal.NO_ROW });
+});
+
+test("a wrong correction is refused with its cause", async () => {
+  const sim = await start();
+  await sim.operator.set("visits", "1", ANN);
+  const before = await sim.data();
+  const patches: [patch: string, message: RegExp][] = [
+    ['{"phone":7}', /expected a string.*`phone`/],
+    ['{"room":256}', /from 0 to 255/],
+    ['{"cents":18446744073709551616}', /`cents`/],
+    ['{"rom":null}', /unknown field `rom`/],
+    ["[1]", /expected a JSON object/],
+  ];
+  for (const [patch, message] of patches) {
+    await assert.rejects(sim.operator.patch("visits", "1", patch), {
+      code: Refusal.MALFORMED_PAYLOAD,
+      message,
+    });
+  }
+  await assert.rejects(sim.operator.set("visits", "2", ANN), { code: Refusal.NOT_UNIQUE });
+  await assert.rejects(sim.operator.set("visits", "bob", ANN), /type of the keys/);
+  await assert.rejects(sim.operator.set("names", undefined, "1"), /needs a key/);
+  assert.deepEqual(await sim.data(), before);
+});
+
+test("the key of a new row gets the type of its collection", async () => {
+  const sim = await start();
+  await sim.operator.set("offsets", "17", "1");
+  await sim.operator.set("names", "17", "2");
+  await sim.operator.set("is-open", undefined, "true");
+  await sim.operator.set("blocked", "bob", "null");
+  assert.deepEqual(await sim.data(), [
+    ["blocked\0bob\0\x01", ""],
+    ["is-open\0", "true"],
+    ["names\x0017\0\x01", "2"],
+    ["offsets\0\x80\0\0\0\0\0\0\x11", "1"],
+  ]);
+});
+
+test("only the collections that the author allows can be corrected", async () => {
+  const sim = await start();
+  for (const name of ["balances", "ids", "visits-by-phone", "mails", "quorate.tables", "misspelt"]) {
+    await assert.rejects(sim.operator.set(name, "1", "5"), { code: Refusal.FORBIDDEN }, name);
+  }
+});
+
+test("a failed job gets one more attempt, with the same key", async () => {
+  const sim = await start();
+  const id = await sim.call.sendMail();
+  const keys: string[] = [];
+  for (let round = 0; round < 2; round++) {
+    await assert.rejects(sim.operator.retry("mails", id), { code: Refusal.VALUE_CHANGED });
+    await sim.work(mails, (_, job) => {
+      keys.push(job.key);
+      throw new Error("no such address");
+    });
+    assert.equal(await sim.query.failedMails(), 1);
+    await sim.operator.retry("mails", id);
+    assert.equal(await sim.query.failedMails(), 0);
+  }
+  assert.deepEqual(keys, [keys[0], keys[0]]);
+  assert.deepEqual(await sim.work(mails, () => {}), ["hello"]);
+  await assert.rejects(sim.operator.retry("mails", id), { code: Refusal.NO_ROW });
+  // Only the totals are left, so the list of failed jobs is empty too.
+  assert.equal((await sim.data()).length, 1);
+});

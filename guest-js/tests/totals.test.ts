@@ -1,0 +1,132 @@
+// Counts, sums and search, with the module modules/totals.ts. `guest-sdk/tests/collections/totals.rs` tests the same
+// behaviour in Rust.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { Refusal, words } from "quorate";
+import { simulate } from "quorate/test";
+import clinic from "./modules/totals.ts";
+import withoutTotals from "./modules/totals-none.ts";
+
+type Visit = { name: string; day: number; cents: bigint };
+type Change = [id: number, visit: Visit | null];
+
+const visit = (day: number, cents = 1n, name = "") => ({ name, day, cents });
+
+async function start(changes: Change[]) {
+  const sim = await simulate(clinic, { module: "totals" });
+  await sim.call.write({ changes });
+  return sim;
+}
+
+test("words are folded as in Rust", () => {
+  for (const [text, expected] of JSON.parse(readFileSync("tests/words.json", "utf8"))) {
+    assert.deepEqual(words(text), expected);
+  }
+});
+
+test("totals have the bytes of the library for Rust", async () => {
+  const sim = await start([
+    [7, visit(9, -5n)],
+    [8, visit(9, 2n ** 60n)],
+  ]);
+  const data = new Map(await sim.data());
+  assert.equal(data.get("visits-by-day\0\0\0\0\t\0\0\0\x07"), '{"amount":-5,"field":4}');
+  assert.equal(data.get("visits-by-name\0\0\x01\0\0\0\x07"), '{"amount":0,"field":2}');
+  const node = data.get("quorate.totals\0visits-by-day\0\x01\0\0\0\0\t");
+  assert.equal(node, `{"count":2,"sum":${2n ** 60n - 5n}}`);
+});
+
+test("totals of ranges equal a scan, and the stored bytes do not depend on the order of writes", async () => {
+  let seed = 1;
+  const below = (bound: number) => {
+    seed = (seed * 48_271) % 0x7fff_ffff;
+    return seed % bound;
+  };
+  const sim = await start([]);
+  const rows = new Map<number, Visit>();
+  for (let round = 0; round < 8; round++) {
+    const randomVisit = () => (below(3) === 0 ? null : visit(below(600), BigInt(below(200) - 100)));
+    const changes = Array.from({ length: 150 }, (): Change => [below(400), randomVisit()]);
+    await sim.call.write({ changes });
+    for (const [id, row] of changes) {
+      if (row) rows.set(id, row);
+      else rows.delete(id);
+    }
+    for (let range = 0; range < 20; range++) {
+      const gte = range % 5 === 0 ? undefined : below(600);
+      const lt = range % 4 === 0 ? undefined : below(600);
+      const found = [...rows.values()].filter(({ day }) => day >= (gte ?? 0) && day < (lt ?? 600));
+      const sum = found.reduce((total, { cents }) => total + cents, 0n);
+      assert.deepEqual(await sim.query.totals({ gte, lt }), { count: found.length, sum: `${sum}` });
+    }
+  }
+  assert.deepEqual(await sim.data(), await (await start([...rows])).data());
+  await sim.call.clear();
+  assert.deepEqual(await sim.data(), []);
+});
+
+test("a sum beyond the exact numbers is never rounded", async () => {
+  const largest = 2n ** 63n - 1n;
+  const sim = await start([1, 2, 3].map((id) => [id, visit(7, largest)]));
+  assert.deepEqual(await sim.query.totals(), { count: 3, sum: `${3n * largest}` });
+  await assert.rejects(sim.query.cents({ day: 7 }), /use bigSum/);
+  await sim.call.write({ changes: [2, 3].map((id) => [id, visit(7, id === 2 ? -largest : 5n)]) });
+  assert.equal(await sim.query.cents({ day: 7 }), 5);
+});
+
+test("missing totals are refused", async () => {
+  const sim = await start([]);
+  await assert.rejects(sim.query.countWithoutRanges(), /add ranges: true/);
+  await assert.rejects(sim.query.sumWithoutAmounts(), /has no sum/);
+});
+
+test("a refused write changes no total", async () => {
+  const sim = await start([[1, visit(1)]]);
+  const before = await sim.data();
+  const manyWords = Array.from({ length: 257 }, (_, at) => at.toString(36)).join(" ");
+  // This name fits into an entry, but not into the key of its total.
+  const longName = "a".repeat(995);
+  const changes: Change[] = [manyWords, longName].map((name) => [1, visit(2, 9n, name)]);
+  assert.deepEqual(await sim.call.write({ changes }), [Refusal.VALUE_TOO_LARGE, Refusal.KEY_TOO_LONG]);
+  assert.deepEqual(await sim.data(), before);
+});
+
+test("a search returns each row once across pages", async () => {
+  const names = ["Müller Mulder", "Ann Mull", "Meier", "MÜLLER-Müller"];
+  const sim = await start(names.map((name, id) => [id, visit(1, 1n, name)]));
+  const found = [];
+  let after: string | null = null;
+  do {
+    const page: { items: number[]; next: string | null } = await sim.query.search({
+      prefix: "mul",
+      after,
+      limit: 1,
+    });
+    found.push(...page.items);
+    after = page.next;
+  } while (after);
+  assert.deepEqual(found, [0, 1, 3]);
+  assert.equal(await sim.query.countWords({ prefix: "mul" }), 4);
+});
+
+test("totals are rebuilt after a version without them has written", async () => {
+  const changes = Array.from({ length: 300 }, (_, id): Change => [id, visit(id, 1n, `name ${id}`)]);
+  const other = await (await start(changes)).upgrade(withoutTotals, { module: "totals-none" });
+  // The first write meets the leftovers of the staged index, and the second one the filled index.
+  const added: Change[] = [];
+  for (const id of [0, 1]) {
+    const row = visit(500, 7n, "Müller");
+    await other.call.set({ id, visit: row });
+    added.push([id, row]);
+    await other.advance(100);
+  }
+  const counted = (await other.data()).filter(([key]) => key.includes("by-word\0\x01\0muller"));
+  assert.deepEqual(
+    counted.map(([, value]) => value),
+    ['{"count":2,"sum":0}'],
+  );
+  const sim = await other.upgrade(clinic, { module: "totals" });
+  assert.deepEqual(await sim.data(), await (await start([...changes, ...added])).data());
+});

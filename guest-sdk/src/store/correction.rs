@@ -1,0 +1,302 @@
+//! Carries out an operator's *correction*: the change of one row, or another attempt at a failed job
+//! (docs/internals/module-abi.md, "Corrections").
+//!
+//! A correction writes through the collection, as the author's code would. So indexes and row versions hold. It names
+//! the stored value that the operator has *seen*, and fails if the row has a different one.
+//!
+//! The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
+//! So the host sends each *meaning* of the text, and this file chooses one.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::codec::{Codec, Malformed, Raw, from_json, not_json};
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::functions::Payload;
+use crate::module::Module;
+use crate::place;
+use crate::store::job_scheduler::{Delivery, JobScheduler};
+use crate::store::row_versions::{RowVersions, split_version};
+use crate::store::sealed::Sealed as _;
+use crate::store::stored::key_types;
+use crate::store::{Collection, Item, Job, JobState, Jobs, Key, Map, Name, Set, Table, TypedJobs};
+
+/// The response to a correction. Older libraries ignore the call, and respond with nothing.
+const CONFIRMATION: &[u8] = b"corrected";
+/// The types of a meaning that the operator has given as bytes.
+const ANY_TYPES: &str = "any";
+
+/// The input of a correction.
+#[derive(Debug)]
+pub struct Correction<'a> {
+    pub(crate) action: Action,
+    pub(crate) collection: String,
+    /// The key as the operator has written it, or the id of a job.
+    pub(crate) key: String,
+    /// The JSON of the new row, or of the changed fields.
+    pub(crate) value: String,
+    /// `None` if the operator has seen no row.
+    pub(crate) seen: Option<&'a [u8]>,
+    /// The partition key of a new row.
+    pub(crate) partition_key: Option<String>,
+    /// The most likely one comes first.
+    pub(crate) meanings: Vec<KeyMeaning<'a>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Set,
+    Patch,
+    Delete,
+    Retry,
+}
+
+#[derive(Debug)]
+pub(crate) struct KeyMeaning<'a> {
+    /// The types of the key's fields, as [`key_types`] names them.
+    pub(crate) types: String,
+    pub(crate) bytes: &'a [u8],
+}
+
+/// A collection that can carry out corrections, without its type parameters.
+pub trait Correctable<M: Module> {
+    /// Checks the correction, and writes the row or starts the job.
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()>;
+}
+
+struct StoredRow {
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+/// A checked change of a row.
+struct RowChange<K, V> {
+    key: K,
+    /// `None` deletes the row.
+    value: Option<V>,
+}
+
+/// Returns true if operators may correct a collection.
+pub(crate) fn allows_edits<M: Module>(collection: &dyn Collection<M>) -> bool {
+    M::ALLOWS_EDITS && collection.declaration().allows_edits && collection.correctable().is_some()
+}
+
+/// Passes a correction to its collection, and returns the response.
+pub(crate) fn run<M: Module>(
+    cx: &mut Context<'_, M>,
+    correction: &Correction<'_>,
+) -> Result<Vec<u8>> {
+    let name = &correction.collection;
+    for collection in M::COLLECTIONS.iter().filter(|collection| collection.name() == name) {
+        // Timers may have the same name as a map.
+        let Some(correctable) = collection.correctable() else { continue };
+        if !allows_edits(*collection) {
+            return Err(forbidden(format!("the module forbids corrections of {name}")));
+        }
+        correctable.correct(cx, correction)?;
+        return Ok(CONFIRMATION.to_vec());
+    }
+    Err(forbidden(format!("{name} is not a table, map, set, item or list of jobs of the module")))
+}
+
+impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        let RowChange { key, value } = check_change::<K, V, C, M>(cx, &self.entries, correction)?;
+        match value {
+            Some(value) => self.insert(cx, &key, &value),
+            None => self.remove(cx, &key),
+        }
+    }
+}
+
+impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Map<K, V, C> {
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        let RowChange { key, value } = check_change::<K, V, C, M>(cx, self, correction)?;
+        match value {
+            Some(value) => self.insert::<M, K>(cx, &key, &value),
+            None => self.remove::<M, K>(cx, &key),
+        }
+    }
+}
+
+/// An item is stored like a map whose only key has no bytes.
+impl<V, C: Codec<V>, M: Module> Correctable<M> for Item<V, C> {
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        Map::<(), V, C>::declared(self.declaration).correct(cx, correction)
+    }
+}
+
+/// A set is stored like a map whose values have no bytes.
+impl<K: Key, M: Module> Correctable<M> for Set<K> {
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        Map::<K, (), Raw>::declared(self.declaration()).correct(cx, correction)
+    }
+}
+
+impl<J, M> Correctable<M> for Jobs<J>
+where
+    J: Serialize + DeserializeOwned,
+    M: Module<Request: From<Job<J>>>,
+{
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        retry_job(self.scheduler(cx), correction)
+    }
+}
+
+impl<J: Payload, R: Payload, M: Module> Correctable<M> for TypedJobs<J, R> {
+    fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
+        retry_job(self.scheduler(cx), correction)
+    }
+}
+
+/// Checks a correction of one of these rows, and returns what to write.
+fn check_change<K: Key, V, C: Codec<V>, M: Module>(
+    cx: &ReadContext<'_>,
+    rows: &Map<K, V, C>,
+    correction: &Correction<'_>,
+) -> Result<RowChange<K, V>> {
+    let name = rows.name();
+    if correction.action == Action::Retry {
+        return Err(forbidden(format!("{} has no jobs", name.0)));
+    }
+    let row = find_row(cx, name, correction);
+    check_unchanged(name, rows.versions, row.as_ref(), correction.seen)?;
+
+    let stored_key = match &row {
+        Some(row) => row.key.clone(),
+        None if correction.action == Action::Set => new_key(name, correction, key_types::<K>)?,
+        None => return Err(name.no_row()),
+    };
+    let has_partitions = const { M::__MESSAGING.is_some() };
+    // Each partition has its own value of an item.
+    let is_item = stored_key == name.prefix();
+    if has_partitions && row.is_none() && !is_item {
+        check_partition(cx, correction.partition_key.as_deref())?;
+    }
+
+    let json = match (correction.action, &row) {
+        (Action::Delete, _) => None,
+        (Action::Patch, Some(row)) => {
+            // Encoding the row again gives it the newest version, and the current names of its fields.
+            let old_json = C::encode(&rows.decode(&row.value)?)?;
+            Some(patched(name, &old_json, &correction.value)?)
+        }
+        _ => Some(correction.value.clone()),
+    };
+    let value = json.map(|json| C::__from_operator(&json)).transpose();
+    let value = value.map_err(|malformed| Error::malformed_payload("value", &malformed))?;
+    Ok(RowChange { key: name.decode_key(&stored_key)?, value })
+}
+
+/// Returns the row of the first meaning that has one, as `quorate data get` does.
+fn find_row(cx: &ReadContext<'_>, name: Name, correction: &Correction<'_>) -> Option<StoredRow> {
+    correction.meanings.iter().find_map(|meaning| {
+        let key = [name.prefix().as_slice(), meaning.bytes].concat();
+        // Reading fails only for a key that is too long, and no row has such a key.
+        let value = cx.store().get(&key).ok()??;
+        Some(StoredRow { key, value })
+    })
+}
+
+/// Fails unless the row is as the operator has seen it. An upgrade in the background does not count as a change.
+fn check_unchanged(
+    name: Name,
+    versions: RowVersions,
+    row: Option<&StoredRow>,
+    seen: Option<&[u8]>,
+) -> Result<()> {
+    let is_upgrade_of = |stored: &[u8], seen: &[u8]| {
+        split_version(seen).version < split_version(stored).version
+            && versions.upgraded(name, seen).is_ok_and(|upgraded| {
+                versions.upgraded(name, stored).is_ok_and(|current| current == upgraded)
+            })
+    };
+    let problem = match (row, seen) {
+        (None, None) => return Ok(()),
+        (Some(row), Some(seen)) if row.value == seen || is_upgrade_of(&row.value, seen) => {
+            return Ok(());
+        }
+        (Some(_), Some(_)) => "the row has changed since it was read",
+        (Some(_), None) => "a row with this key exists already",
+        (None, Some(_)) => "the row was deleted since it was read",
+    };
+    Err(Error::reserved(Error::VALUE_CHANGED, problem))
+}
+
+/// Returns the stored key for a new row: the first meaning that has the types of the collection's keys.
+fn new_key(
+    name: Name,
+    correction: &Correction<'_>,
+    types_of: fn(&[u8]) -> Option<String>,
+) -> Result<Vec<u8>> {
+    for meaning in &correction.meanings {
+        let Some(types) = types_of(meaning.bytes) else { continue };
+        if meaning.types == types || meaning.types == ANY_TYPES {
+            return Ok([name.prefix().as_slice(), meaning.bytes].concat());
+        }
+    }
+    let problem = match correction.key.as_str() {
+        "" => format!("a row of {} needs a key", name.0),
+        key => format!("`{key}` does not have the type of the keys of {}", name.0),
+    };
+    Err(Error::malformed_payload("key", &Malformed::new(problem)))
+}
+
+/// Fails unless a new row belongs to this partition. Only the author's code knows the partition key of a row, so the
+/// operator must name it.
+fn check_partition(cx: &ReadContext<'_>, partition_key: Option<&str>) -> Result<()> {
+    let Some(place) = place::rely_on(cx)? else { return Ok(()) };
+    match partition_key {
+        Some(key) => place::check_key(Some(&place), key),
+        None if place.count == 1 => Ok(()),
+        None => {
+            let text = format!("this is {place}, so a new row needs its partition key");
+            Err(Error::reserved(Error::WRONG_PARTITION, text))
+        }
+    }
+}
+
+/// Returns the JSON of a row in which the fields of `patch` replace the old ones. Numbers keep their digits.
+fn patched(name: Name, row: &[u8], patch: &str) -> Result<String> {
+    type Fields = BTreeMap<String, Box<RawValue>>;
+    let refused = |problem: String| Error::malformed_payload("patch", &Malformed::new(problem));
+    let mut fields: Fields = from_json(row)
+        .map_err(|_| refused(format!("this value of {} is not a JSON object", name.0)))?;
+    let changes: Fields =
+        from_json(patch.as_bytes()).map_err(|_| refused("expected a JSON object".to_owned()))?;
+    fields.extend(changes);
+    serde_json::to_string(&fields).map_err(|error| not_json(&error))
+}
+
+/// Gives a failed job one more attempt.
+fn retry_job<J, M, D>(
+    mut scheduler: JobScheduler<'_, '_, J, M, D>,
+    correction: &Correction<'_>,
+) -> Result<()>
+where
+    J: Serialize + DeserializeOwned,
+    M: Module,
+    D: Delivery<J, M>,
+{
+    let records = scheduler.records;
+    let name = records.name.0;
+    if correction.action != Action::Retry {
+        return Err(forbidden(format!("the jobs of {name} can only be tried again")));
+    }
+    let no_job = || Error::reserved(Error::NO_ROW, format!("{name} has no job {}", correction.key));
+    let id: u64 = correction.key.parse().map_err(|_| no_job())?;
+    let job = records.job(scheduler.cx, id)?.ok_or_else(no_job)?;
+    if job.state != JobState::Failed {
+        let text = format!("job {id} has not failed, or is being tried again already");
+        return Err(Error::reserved(Error::VALUE_CHANGED, text));
+    }
+    scheduler.retry_failed(job)
+}
+
+fn forbidden(text: String) -> Error {
+    Error::reserved(Error::FORBIDDEN, text)
+}

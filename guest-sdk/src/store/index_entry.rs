@@ -1,0 +1,233 @@
+//! The entries that a row has in an index, and the changes that a write of the row makes to them.
+//!
+//! The key of an entry is `INDEX 0 FIELD ROW_KEY`, where `0` is a zero byte. Its value is empty, unless the index has
+//! *totals*, which count and sum its entries (`totals.rs`).
+//!
+//! A *staged* index is still being filled, so it cannot refuse duplicates. If it is unique, it stores a *note* for each
+//! field that several rows share (`duplicates.rs`).
+
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::host::{Host, KEY_BYTES_MAX, Order};
+use crate::module::Module;
+use crate::store::cursor::past;
+use crate::store::totals::{Contribution, StoredTotals, TotalsKind};
+use crate::store::{Name, Store, TableIndex, check_key, duplicates, leftovers};
+
+/// Maximum number of distinct fields that a row has in one index.
+const FIELDS_MAX: usize = 256;
+
+/// An entry of an index for one row.
+#[derive(Debug)]
+pub struct IndexEntry {
+    /// The name of the index.
+    pub(super) index: &'static str,
+    /// The stored key of the entry.
+    pub(super) stored: Vec<u8>,
+    /// The length of the encoded field.
+    pub(super) field_bytes: usize,
+    /// The number of entries that the row has in this index.
+    pub(super) fields_of_row: usize,
+    /// 0 if the index has no sum.
+    pub(super) amount: i128,
+    pub(super) is_unique: bool,
+    pub(super) is_staged: bool,
+    pub(super) totals: Option<TotalsKind>,
+}
+
+impl IndexEntry {
+    /// In a unique index, returns the prefix that this entry would share with a duplicate.
+    fn unique_field(&self) -> Option<&[u8]> {
+        if !self.is_unique {
+            return None;
+        }
+        Some(&self.stored[..self.index.len() + 1 + self.field_bytes])
+    }
+
+    /// Returns the key of the note for this field, if the index is unique and staged, and the key is not too long.
+    fn note_key(&self) -> Option<Vec<u8>> {
+        if !self.is_staged {
+            return None;
+        }
+        duplicates::note_key(self.unique_field()?)
+    }
+
+    fn contribution(&self) -> Contribution {
+        Contribution { amount: self.amount, field_bytes: self.field_bytes }
+    }
+
+    /// Fails if the index cannot take this entry.
+    fn check(&self, store: Store<'_>) -> Result<()> {
+        if self.fields_of_row > FIELDS_MAX {
+            let Self { index, fields_of_row, .. } = self;
+            let message = format!(
+                "a row has {fields_of_row} fields in {index}, at most {FIELDS_MAX} are stored"
+            );
+            return Err(Error::reserved(Error::VALUE_TOO_LARGE, message));
+        }
+        check_key(&self.stored)?;
+        if self.totals.is_some() {
+            self.contribution().check(Name(self.index))?;
+        }
+        self.check_unique(store)
+    }
+
+    /// Fails if the index refuses duplicates, and another row has the same field.
+    fn check_unique(&self, store: Store<'_>) -> Result<()> {
+        let Some(field) = self.unique_field() else { return Ok(()) };
+        if self.note_key().is_some() {
+            // A staged index accepts the duplicate, and keeps a note.
+            return Ok(());
+        }
+        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
+        let max_bytes = 0;
+        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
+        let is_free_or_own = found.iter().all(|(stored, _)| *stored == self.stored);
+        if is_free_or_own {
+            return Ok(());
+        }
+        let message = format!("another entry has the same field in {}", self.index);
+        Err(Error::reserved(Error::NOT_UNIQUE, message))
+    }
+
+    /// Returns true if the index has this entry, with the right amount.
+    pub(super) fn is_stored(&self, store: Store<'_>) -> bool {
+        let Ok(Some(value)) = store.get(&self.stored) else { return false };
+        match self.totals {
+            Some(_) => value == self.contribution().encode(),
+            None => value.is_empty(),
+        }
+    }
+
+    /// Returns the number of totals that writing this entry may change.
+    pub(super) fn changed_totals(&self) -> usize {
+        self.totals.map_or(0, TotalsKind::levels)
+    }
+
+    /// Adds the entry of an existing row if the index lacks it, and corrects its amount. An error tells the operator
+    /// which row to fix, with the text that `show_row_key` returns.
+    pub(super) fn fill<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        show_row_key: impl FnOnce() -> String,
+    ) -> Result<()> {
+        self.check(cx.store()).map_err(|error| {
+            let cause = match error.code() {
+                Error::NOT_UNIQUE => "two rows have the same field",
+                Error::NOT_ENCODABLE => "the amount of a row is not an integer of 64 bits",
+                Error::VALUE_TOO_LARGE => "a row has too many fields",
+                _ => "the field of a row is too long",
+            };
+            let index = self.index;
+            let key = show_row_key();
+            // Operators see only the first 200 characters, so the key comes last.
+            let message = format!(
+                "cannot fill the index {index}: {cause}. Change the index, or first fix the row {key}"
+            );
+            Error::reserved(error.code(), message)
+        })?;
+        if !self.is_stored(cx.store()) {
+            self.write(cx.store_mut().host);
+        }
+        self.update_note(cx)
+    }
+
+    fn write(&self, host: &dyn Host) {
+        let Some(kind) = self.totals else { return host.put(&self.stored, b"") };
+        let totals = StoredTotals { host, index: Name(self.index), has_ranges: kind.has_ranges };
+        (kind.set_entry)(totals, &self.stored, Some(self.contribution()));
+    }
+
+    fn update_note<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        match self.note_key() {
+            Some(note) => duplicates::update_note(cx, &note),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Deletes the entry with this stored key, and takes it out of the totals, if the index has any.
+pub(super) fn delete_entry(host: &dyn Host, index: Name, kind: Option<TotalsKind>, stored: &[u8]) {
+    let Some(kind) = kind else { return host.delete(stored) };
+    let totals = StoredTotals { host, index, has_ranges: kind.has_ranges };
+    (kind.set_entry)(totals, stored, None);
+}
+
+/// Finds an entry by its stored key, among the sorted entries of a row.
+pub(super) fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option<usize> {
+    entries.binary_search_by(|entry| entry.stored.as_slice().cmp(stored)).ok()
+}
+
+/// Adds entries to a list. An empty list takes over their memory, which saves an allocation.
+fn append(list: &mut Vec<IndexEntry>, mut entries: Vec<IndexEntry>) {
+    if list.is_empty() {
+        *list = entries;
+    } else {
+        list.append(&mut entries);
+    }
+}
+
+/// The changes that a write of one row makes to the indexes. All are checked before the first is applied, so an error
+/// changes nothing.
+#[derive(Default)]
+pub(super) struct EntryChanges {
+    written: Vec<IndexEntry>,
+    deleted: Vec<IndexEntry>,
+}
+
+impl EntryChanges {
+    /// Adds the difference between the entries of both rows in `index`. A new row has no `old_row`, and a removed one
+    /// has no `new_row`.
+    pub(super) fn add<K, V>(
+        &mut self,
+        store: Store<'_>,
+        index: &dyn TableIndex<K, V>,
+        row_key: &[u8],
+        old_row: Option<&V>,
+        new_row: Option<&V>,
+    ) -> Result<()> {
+        let name = Name(index.name());
+        let entries_of = |row: &V| index.entries(row_key, row);
+        let mut old_entries = old_row.map(entries_of).unwrap_or_default();
+        let mut new_entries = new_row.map(entries_of).unwrap_or_default();
+        for entry in &new_entries {
+            entry.check(store)?;
+        }
+        let may_be_clearing = index.is_staged() && index.totals_kind().is_some();
+        if may_be_clearing && leftovers::is_clearing(store, name)? {
+            // The filling begins after the clearing, and will visit this row.
+            return Ok(());
+        }
+
+        // An entry that both rows have is never deleted. It is written only if its amount changes.
+        old_entries.retain(|old| {
+            let Some(position) = position_of_entry(&new_entries, &old.stored) else { return true };
+            if new_entries[position].amount == old.amount {
+                new_entries.remove(position);
+            }
+            false
+        });
+        let is_decodable = |entry: &IndexEntry| index.row_key(&entry.stored) == Some(row_key);
+        if !new_entries.iter().all(is_decodable) {
+            return Err(name.unreadable_key());
+        }
+        append(&mut self.deleted, old_entries);
+        append(&mut self.written, new_entries);
+        Ok(())
+    }
+
+    pub(super) fn apply<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        let host = cx.store_mut().host;
+        for entry in &self.deleted {
+            // A row may be older than a staged index, and have a field that is too long for it. Such an entry was
+            // never stored, and deleting it would fail.
+            if entry.stored.len() <= KEY_BYTES_MAX {
+                delete_entry(host, Name(entry.index), entry.totals, &entry.stored);
+            }
+        }
+        for entry in &self.written {
+            entry.write(host);
+        }
+        self.deleted.iter().chain(&self.written).try_for_each(|entry| entry.update_note(cx))
+    }
+}

@@ -1,0 +1,371 @@
+//! Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. The author's function
+//! takes the amount from a row. `index_totals.rs` has the author's API.
+//!
+//! The value of each entry records its [`Contribution`] to the totals. Totals change only together with this value. So
+//! they always equal the stored entries, even while the index is incomplete, and adding an entry twice is harmless.
+//!
+//! The totals form a skip list. Each *node* of the list is a stored [`Total`]:
+//!
+//! - Level 0 has a node for each field, with the total of that field.
+//! - The higher levels exist only for ranges. Each has about every eighth field of the level below. Such a node
+//!   *covers* its own field, and all fields back to the previous node of its level.
+//!
+//! ```text
+//! level 2                      21
+//! level 1         6            15
+//! level 0   1  2  3   4   5    6    7
+//! field     a  b  c   d   e    f    g
+//! ```
+//!
+//! The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
+
+use std::ops::{Add, Sub};
+
+use crate::error::{Error, Result};
+use crate::host::{Entry, Host, KEY_BYTES_MAX, KeyRange, Order, Parts};
+use crate::store::cursor::{Bounds, after, past};
+use crate::store::integer_pair::IntegerPair;
+use crate::store::{Name, check_key};
+
+pub(super) const TOTALS: Name = Name("quorate.totals");
+
+/// The top level has one node for about 260,000 fields.
+const TOP_LEVEL: u8 = 6;
+/// A field reaches one more level for each three leading zero bits of its hash.
+const BITS_PER_LEVEL: u32 = 3;
+/// An amount fits `i64` or `u64`, so no sum can overflow 128 bits.
+const AMOUNT_MIN: i128 = i64::MIN as i128;
+const AMOUNT_MAX: i128 = u64::MAX as i128;
+/// Limits of one scan.
+const SCAN_NODES: u32 = 256;
+const SCAN_BYTES: usize = 4 << 10;
+/// A field of up to this length fits into the key of a node, whatever the name of its index.
+const SHORT_FIELD_BYTES: usize = KEY_BYTES_MAX / 2;
+
+const CONTRIBUTION_JSON: IntegerPair =
+    IntegerPair { start: r#"{"amount":"#, middle: r#","field":"# };
+const TOTAL_JSON: IntegerPair = IntegerPair { start: r#"{"count":"#, middle: r#","sum":"# };
+
+/// Says which totals an index has, beside the count of each field.
+#[derive(Debug, Clone, Copy)]
+pub struct TotalsKind {
+    pub(super) has_sum: bool,
+    pub(super) has_ranges: bool,
+    /// Calls [`StoredTotals::set_entry`]. With this pointer, a module without totals does not contain that code.
+    pub(super) set_entry: fn(StoredTotals<'_>, &[u8], Option<Contribution>),
+}
+
+impl TotalsKind {
+    pub(super) const COUNT: Self = Self {
+        has_sum: false,
+        has_ranges: false,
+        set_entry: |totals, entry, contribution| totals.set_entry(entry, contribution),
+    };
+
+    /// Returns the text by which two versions of a module recognise the same kind.
+    pub(super) fn label(self) -> &'static str {
+        match (self.has_sum, self.has_ranges) {
+            (false, false) => "count",
+            (false, true) => "count ranges",
+            (true, false) => "sum",
+            (true, true) => "sum ranges",
+        }
+    }
+
+    /// Returns the number of levels, each of which a changed entry may write.
+    pub(super) fn levels(self) -> usize {
+        if self.has_ranges { usize::from(TOP_LEVEL) + 1 } else { 1 }
+    }
+}
+
+/// The value of an entry in an index with totals, such as `{"amount":1250,"field":8}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Contribution {
+    pub(super) amount: i128,
+    /// The length of the encoded field. With it, even a module whose field has another type finds the entry's total.
+    pub(super) field_bytes: usize,
+}
+
+impl Contribution {
+    pub(super) fn encode(self) -> Vec<u8> {
+        CONTRIBUTION_JSON.encode([self.amount, self.field_bytes as i128])
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let [amount, field_bytes] = CONTRIBUTION_JSON.decode(value)?;
+        Some(Self { amount, field_bytes: field_bytes.try_into().ok()? })
+    }
+
+    /// Fails if the totals of `index` cannot take this contribution.
+    pub(super) fn check(self, index: Name) -> Result<()> {
+        if !(AMOUNT_MIN..=AMOUNT_MAX).contains(&self.amount) {
+            let message = format!("the amount for {} is not an integer of 64 bits", index.0);
+            return Err(Error::reserved(Error::NOT_ENCODABLE, message));
+        }
+        if self.field_bytes <= SHORT_FIELD_BYTES {
+            return Ok(());
+        }
+        // The level takes one byte, and a scan that begins after the node needs another one.
+        let mut longest_key = prefix_of_totals(index);
+        longest_key.resize(longest_key.len() + self.field_bytes + 2, 0);
+        check_key(&longest_key)
+    }
+}
+
+/// Returns true if an index can have stored this value. Any other value belongs to another kind of collection.
+pub(super) fn is_value_of_entry(value: &[u8]) -> bool {
+    value.is_empty() || Contribution::decode(value).is_some()
+}
+
+pub(super) fn prefix_of_totals(index: Name) -> Vec<u8> {
+    TOTALS.key(index.0)
+}
+
+/// The value of a node, such as `{"count":3,"sum":1250}`. It also serves as a change of a node, which may be negative.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Total {
+    pub(super) count: i64,
+    pub(super) sum: i128,
+}
+
+impl Total {
+    fn encode(self) -> Vec<u8> {
+        TOTAL_JSON.encode([self.count.into(), self.sum])
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let [count, sum] = TOTAL_JSON.decode(value)?;
+        Some(Self { count: count.try_into().ok()?, sum })
+    }
+}
+
+impl Add for Total {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { count: self.count + other.count, sum: self.sum + other.sum }
+    }
+}
+
+impl Sub for Total {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self { count: self.count - other.count, sum: self.sum - other.sum }
+    }
+}
+
+struct Node {
+    field: Vec<u8>,
+    total: Total,
+}
+
+/// The encoded fields in `[start, end)`.
+#[derive(Clone, Copy)]
+struct FieldRange<'a> {
+    start: &'a [u8],
+    /// `None` if the range has no end.
+    end: Option<&'a [u8]>,
+}
+
+/// Reads and writes the totals of one index. It panics at a damaged node, so that no write ends halfway.
+#[derive(Clone, Copy)]
+pub(super) struct StoredTotals<'a> {
+    pub(super) host: &'a dyn Host,
+    pub(super) index: Name,
+    pub(super) has_ranges: bool,
+}
+
+impl StoredTotals<'_> {
+    /// Returns the total of one encoded field.
+    pub(super) fn of_field(self, field: &[u8]) -> Result<Total> {
+        let key = self.key(0, field);
+        check_key(&key)?;
+        Ok(self.get(&key))
+    }
+
+    /// Returns the total of the entries in `bounds`. The index must have ranges.
+    pub(super) fn of_entries(self, bounds: &Bounds) -> Result<Total> {
+        // A bound that lacks the prefix of the index lies after all its entries.
+        let Some(start) = self.index.strip(&bounds.start) else { return Ok(Total::default()) };
+        let end = self.index.strip(&bounds.end);
+        check_key(&self.key(0, start))?;
+        check_key(&self.key(0, end.unwrap_or_default()))?;
+        let follows_node = start.is_empty();
+        Ok(self.of_range(TOP_LEVEL, FieldRange { start, end }, follows_node))
+    }
+
+    /// Adds up the nodes of `level` in the range, and leaves both edges of the range to the lower levels. It reads no
+    /// key outside of the range, so a live query does not run again for distant fields.
+    ///
+    /// `follows_node` says that the range begins just after a node of this level, or at the start of the index.
+    /// Otherwise the first node may also cover fields before the range.
+    fn of_range(self, level: u8, range: FieldRange<'_>, follows_node: bool) -> Total {
+        if range.end.is_some_and(|end| end <= range.start) {
+            return Total::default();
+        }
+        let nodes = self.nodes(level, range);
+        if level == 0 {
+            return total_of(&nodes);
+        }
+        let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
+            return self.of_range(level - 1, range, follows_node);
+        };
+        let left_edge = if follows_node {
+            first.total
+        } else {
+            let end = after(first.field.clone());
+            self.of_range(level - 1, FieldRange { end: Some(&end), ..range }, false)
+        };
+        let start = after(last.field.clone());
+        let right_edge = self.of_range(level - 1, FieldRange { start: &start, ..range }, true);
+        left_edge + total_of(&nodes[1..]) + right_edge
+    }
+
+    /// Stores an entry of the index, or deletes it for `None`. The totals change by the difference to the stored entry.
+    fn set_entry(self, entry: &[u8], new: Option<Contribution>) {
+        let old = self.host.get(entry).and_then(|value| Contribution::decode(&value));
+        match new {
+            Some(_) if new == old => return,
+            Some(new) => self.host.put(entry, &new.encode()),
+            None => self.host.delete(entry),
+        }
+        let field_and_row_key = self.index.strip(entry).unwrap_or_default();
+        let field_of = |contribution: Contribution| &field_and_row_key[..contribution.field_bytes];
+        if let (Some(old), Some(new)) = (old, new)
+            && old.field_bytes == new.field_bytes
+        {
+            self.change_field(field_of(new), Total { count: 0, sum: new.amount - old.amount });
+            return;
+        }
+        if let Some(old) = old {
+            self.change_field(field_of(old), Total { count: -1, sum: -old.amount });
+        }
+        if let Some(new) = new {
+            self.change_field(field_of(new), Total { count: 1, sum: new.amount });
+        }
+    }
+
+    /// Adds `change` to each node that covers the field. A field has nodes only while it has entries.
+    fn change_field(self, field: &[u8], change: Total) {
+        let key = self.key(0, field);
+        let before = self.get(&key);
+        let total = before + change;
+        let is_gone = total.count <= 0;
+        if is_gone {
+            self.host.delete(&key);
+        } else {
+            self.put(&key, total);
+        }
+        if !self.has_ranges {
+            return;
+        }
+        let is_new = before.count == 0 && !is_gone;
+        let new_levels = if is_new { self.height(field) } else { 0 };
+        for level in 1..=new_levels {
+            self.insert_node(level, field, change);
+        }
+        for level in new_levels + 1..=TOP_LEVEL {
+            // If no node of this level covers the field, no higher one does.
+            let Some(covering) = self.first_node_from(level, field) else { break };
+            let key = self.key(level, &covering.field);
+            if is_gone && covering.field == field {
+                // The next node takes over the other fields that this node has covered.
+                self.host.delete(&key);
+                self.change_covering_node(level, field, covering.total + change);
+            } else {
+                self.put(&key, covering.total + change);
+            }
+        }
+    }
+
+    /// Gives a new field a node, which takes over some fields from the next node. The level below is up to date.
+    fn insert_node(self, level: u8, field: &[u8], change: Total) {
+        let earlier = FieldRange { start: &[], end: Some(field) };
+        let previous = self.scan(level, earlier, Order::Descending, 1).pop();
+        let start = previous.map(|node| after(node.field)).unwrap_or_default();
+        let end = after(field.to_vec());
+        let covered = self.nodes(level - 1, FieldRange { start: &start, end: Some(&end) });
+        let total = total_of(&covered);
+        self.change_covering_node(level, field, change - total);
+        self.put(&self.key(level, field), total);
+    }
+
+    fn change_covering_node(self, level: u8, field: &[u8], change: Total) {
+        if let Some(node) = self.first_node_from(level, field) {
+            self.put(&self.key(level, &node.field), node.total + change);
+        }
+    }
+
+    /// Returns the highest level at which a field has a node. The hash is FNV-1a of the index's name and the field,
+    /// mixed by the last step of MurmurHash3.
+    fn height(self, field: &[u8]) -> u8 {
+        let mut hash = 0x811c_9dc5_u32;
+        for byte in self.index.0.as_bytes().iter().chain(field) {
+            hash = (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+        }
+        hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
+        hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
+        hash ^= hash >> 16;
+        TOP_LEVEL.min((hash.leading_zeros() / BITS_PER_LEVEL) as u8)
+    }
+
+    fn first_node_from(self, level: u8, field: &[u8]) -> Option<Node> {
+        self.scan(level, FieldRange { start: field, end: None }, Order::Ascending, 1).pop()
+    }
+
+    /// Returns all nodes of a level in the range.
+    fn nodes(self, level: u8, range: FieldRange<'_>) -> Vec<Node> {
+        let mut nodes = Vec::new();
+        let mut start = range.start.to_vec();
+        while range.end.is_none_or(|end| start.as_slice() < end) {
+            let rest = FieldRange { start: &start, ..range };
+            let batch = self.scan(level, rest, Order::Ascending, SCAN_NODES);
+            let Some(last) = batch.last() else { break };
+            start = after(last.field.clone());
+            nodes.extend(batch);
+        }
+        nodes
+    }
+
+    fn scan(self, level: u8, range: FieldRange<'_>, order: Order, limit: u32) -> Vec<Node> {
+        let prefix = self.key(level, &[]);
+        let start = [&prefix, range.start].concat();
+        let end = match range.end {
+            Some(end) => [&prefix, end].concat(),
+            None => past(prefix.clone()),
+        };
+        let keys = KeyRange { start: &start, end: &end };
+        let found = self.host.scan(keys, order, Parts::KeysAndValues, limit, SCAN_BYTES);
+        let to_node = |(mut key, value): Entry| {
+            key.drain(..prefix.len());
+            Node { field: key, total: self.decode(&value) }
+        };
+        found.into_iter().map(to_node).collect()
+    }
+
+    fn key(self, level: u8, field: &[u8]) -> Vec<u8> {
+        let mut key = prefix_of_totals(self.index);
+        key.push(level);
+        key.extend_from_slice(field);
+        key
+    }
+
+    /// Returns zero if there is no such node.
+    fn get(self, key: &[u8]) -> Total {
+        self.host.get(key).map(|value| self.decode(&value)).unwrap_or_default()
+    }
+
+    fn put(self, key: &[u8], total: Total) {
+        self.host.put(key, &total.encode());
+    }
+
+    fn decode(self, value: &[u8]) -> Total {
+        Total::decode(value)
+            .unwrap_or_else(|| panic!("the totals of the index {} are damaged", self.index.0))
+    }
+}
+
+fn total_of(nodes: &[Node]) -> Total {
+    nodes.iter().fold(Total::default(), |total, node| total + node.total)
+}

@@ -1,0 +1,242 @@
+//! *Corrections*: an operator changes one row, or has a failed job tried again. `guest-js/tests/corrections.test.ts`
+//! has the same cases for TypeScript.
+
+use std::time::Duration;
+
+use quorate_guest::prelude::*;
+use quorate_guest::{JobError, Raw, Upgrade, partition_of};
+use quorate_sim::{Failure, Sim};
+
+#[derive(Serialize, Deserialize)]
+struct Visit {
+    phone: String,
+    cents: u128,
+    room: Option<u8>,
+}
+
+const BY_PHONE: Index<String, u64, Visit> =
+    Index::unique("by-phone", |visit| Some(visit.phone.clone()));
+const VISITS: Table<u64, Visit> = Table::new("visits", &[&BY_PHONE]);
+const OFFSETS: Map<i64, u8> = Map::new("offsets");
+const IS_OPEN: Item<bool> = Item::new("is-open");
+const BLOCKED: Set<String> = Set::new("blocked");
+const PHOTOS: Map<u64, String, Raw> = Map::new("photos");
+const BALANCES: Map<u64, u64> = Map::new("balances").without_edits();
+const IDS: Sequence = Sequence::new("ids");
+const MAILS: TypedJobs<String> = TypedJobs::new("mails").attempts(1);
+
+const ANN: &str = r#"{"phone":"+1","cents":100,"room":null}"#;
+
+struct Clinic;
+
+#[module(
+    name = "clinic",
+    collections(VISITS, OFFSETS, IS_OPEN, BLOCKED, PHOTOS, BALANCES, IDS, MAILS)
+)]
+impl Clinic {
+    #[command]
+    fn add_photo(cx: &mut Context<Self>) -> Result<()> {
+        PHOTOS.insert(cx, &1_u64, &"not JSON".to_owned())
+    }
+
+    #[command]
+    fn send_mail(cx: &mut Context<Self>) -> Result<u64> {
+        MAILS.submit(cx, "hello".to_owned())
+    }
+
+    #[query]
+    fn visit_of(cx: &ReadContext, phone: String) -> Result<Option<u64>> {
+        Ok(VISITS.find_by(cx, &BY_PHONE, &phone)?.map(|(id, _)| id))
+    }
+
+    #[query]
+    fn failed_mails(cx: &ReadContext) -> Result<u64> {
+        Ok(MAILS.totals(cx)?.failed)
+    }
+}
+
+const DOUBLED: Upgrade<Visit, Visit> =
+    Upgrade::new(2, |old: Visit| Visit { cents: 2 * old.cents, ..old });
+const UPGRADED_VISITS: Table<u64, Visit> = Table::new("visits", &[&BY_PHONE]).upgrades(&[&DOUBLED]);
+
+struct UpgradedClinic;
+
+#[module(
+    name = "clinic",
+    state_version = 2,
+    collections(UPGRADED_VISITS, OFFSETS, IS_OPEN, BLOCKED, PHOTOS, BALANCES, IDS, MAILS)
+)]
+impl UpgradedClinic {}
+
+struct Locked;
+
+#[module(name = "locked", edits = false, collections(IS_OPEN))]
+impl Locked {}
+
+const ACCOUNTS: Map<String, u64> = Map::new("accounts");
+
+struct Bank;
+
+#[module(name = "bank", collections(ACCOUNTS, IS_OPEN))]
+impl Bank {
+    #[query(key = name)]
+    fn balance(cx: &ReadContext, name: String) -> Result<Option<u64>> {
+        ACCOUNTS.get(cx, &name)
+    }
+}
+
+/// Starts a clinic whose visit 1 is [`ANN`].
+fn clinic() -> Sim<Clinic> {
+    let mut sim = Sim::native::<Clinic>();
+    sim.as_operator().set("visits", &1_u64, ANN).unwrap();
+    sim
+}
+
+fn stored_visit<M>(sim: &Sim<M>, id: u64) -> Option<String> {
+    let key = [&b"visits\0"[..], &id.to_be_bytes()].concat();
+    sim.state().remove(&key).map(|value| String::from_utf8(value).unwrap())
+}
+
+#[track_caller]
+fn assert_refused(result: Result<(), Failure>, code: u32, cause: &str) {
+    let failure = result.unwrap_err();
+    assert_eq!(failure.code(), Some(code), "{failure}");
+    assert!(failure.to_string().contains(cause), "{failure}");
+}
+
+#[test]
+fn correction_keeps_the_index_and_all_digits() {
+    let mut sim = clinic();
+    let cents = u128::MAX;
+    sim.as_operator().patch("visits", &1_u64, &format!(r#"{{"cents":{cents}}}"#)).unwrap();
+    sim.as_operator().patch("visits", &1_u64, r#"{"phone":"+2"}"#).unwrap();
+    let expected = format!(r#"{{"phone":"+2","cents":{cents},"room":null}}"#);
+    assert_eq!(stored_visit(&sim, 1), Some(expected));
+    assert_eq!(sim.visit_of("+1".to_owned()), Ok(None));
+    assert_eq!(sim.visit_of("+2".to_owned()), Ok(Some(1)));
+
+    sim.as_operator().delete("visits", &1_u64).unwrap();
+    assert_eq!(sim.visit_of("+2".to_owned()), Ok(None));
+    assert_refused(sim.as_operator().delete("visits", &1_u64), Error::NO_ROW, "no row");
+}
+
+#[test]
+fn wrong_correction_is_refused_with_its_cause() {
+    let mut sim = clinic();
+    let before = sim.state();
+    for (patch, cause) in [
+        (r#"{"phone":7}"#, "expected a string"),
+        (r#"{"room":256}"#, "256"),
+        (r#"{"rom":1}"#, "unknown field `rom`"),
+        (r#"{"rom":null}"#, "unknown field `rom`"),
+        ("[1]", "expected a JSON object"),
+    ] {
+        let result = sim.as_operator().patch("visits", &1_u64, patch);
+        assert_refused(result, Error::MALFORMED_PAYLOAD, cause);
+    }
+    assert_refused(sim.as_operator().set("visits", &2_u64, ANN), Error::NOT_UNIQUE, "by-phone");
+    // The bytes of this key could be read as a different `i64`.
+    let result = sim.as_operator().set("offsets", &17_u64, "1");
+    assert_refused(result, Error::MALFORMED_PAYLOAD, "type of the keys");
+    assert_eq!(sim.state(), before);
+}
+
+#[test]
+fn correction_fails_unless_the_row_is_as_the_operator_has_seen_it() {
+    let mut sim = clinic();
+    let mut set = |id: u64, seen: Option<&str>| {
+        sim.as_operator().having_seen(seen.map(Vec::from)).set("visits", &id, ANN)
+    };
+    assert_refused(set(1, Some("{}")), Error::VALUE_CHANGED, "has changed");
+    assert_refused(set(1, None), Error::VALUE_CHANGED, "exists already");
+    assert_refused(set(2, Some(ANN)), Error::VALUE_CHANGED, "was deleted");
+    assert_eq!(set(1, Some(ANN)), Ok(()));
+}
+
+#[test]
+fn old_row_is_upgraded_once_before_a_patch() {
+    for has_pass_run in [false, true] {
+        let mut sim = clinic().upgrade_to::<UpgradedClinic>(b"").unwrap();
+        if has_pass_run {
+            sim.advance(Duration::from_secs(5));
+            assert_ne!(stored_visit(&sim, 1).as_deref(), Some(ANN));
+        }
+        let operator = sim.as_operator().having_seen(Some(ANN.into()));
+        operator.patch("visits", &1_u64, r#"{"room":3}"#).unwrap();
+        let expected = r#"v2 {"phone":"+1","cents":200,"room":3}"#;
+        assert_eq!(stored_visit(&sim, 1).as_deref(), Some(expected));
+    }
+}
+
+#[test]
+fn items_and_sets_can_be_corrected_and_binary_rows_deleted() {
+    let mut sim = Sim::native::<Clinic>();
+    let before = sim.state();
+    let bob = "bob".to_owned();
+    sim.add_photo().unwrap();
+    sim.as_operator().set("is-open", &(), "true").unwrap();
+    sim.as_operator().set("blocked", &bob, "null").unwrap();
+    let result = sim.as_operator().set("photos", &1_u64, r#""text""#);
+    assert_refused(result, Error::MALFORMED_PAYLOAD, "does not store JSON");
+
+    sim.as_operator().delete("is-open", &()).unwrap();
+    sim.as_operator().delete("blocked", &bob).unwrap();
+    sim.as_operator().delete("photos", &1_u64).unwrap();
+    assert_eq!(sim.state(), before);
+}
+
+#[test]
+fn only_the_collections_that_the_author_allows_can_be_corrected() {
+    let mut sim = clinic();
+    assert_refused(sim.as_operator().set("balances", &1_u64, "5"), Error::FORBIDDEN, "forbids");
+    for name in ["ids", "by-phone", "mails", "quorate.tables", "misspelt"] {
+        assert_refused(sim.as_operator().set(name, &(), "5"), Error::FORBIDDEN, name);
+    }
+    let mut locked = Sim::native::<Locked>();
+    assert_refused(locked.as_operator().set("is-open", &(), "true"), Error::FORBIDDEN, "forbids");
+}
+
+#[test]
+fn new_row_needs_a_partition_key_that_this_partition_owns() {
+    let name = "alice".to_owned();
+    let owner = partition_of(&name, 2);
+    for partition in [1, 2] {
+        let place = quorate_guest::Place { service: "bank".to_owned(), partition, count: 2 };
+        let argument = quorate_guest::__private::placed_argument(&place, b"");
+        let mut sim = Sim::builder().argument(argument).native::<Bank>().unwrap();
+        let without_key = sim.as_operator().set("accounts", &name, "5");
+        assert_refused(without_key, Error::WRONG_PARTITION, "needs its partition key");
+        let with_key = sim.as_operator().partition_key(&name).set("accounts", &name, "5");
+        if partition == owner {
+            assert_eq!(with_key, Ok(()));
+            sim.as_operator().set("accounts", &name, "6").unwrap();
+            assert_eq!(sim.balance(name.clone()), Ok(Some(6)));
+        } else {
+            assert_refused(with_key, Error::WRONG_PARTITION, "belongs to partition");
+        }
+        sim.as_operator().set("is-open", &(), "true").unwrap();
+    }
+}
+
+#[test]
+fn failed_job_gets_one_more_attempt_with_the_same_key() {
+    let mut sim = Sim::native::<Clinic>();
+    let id = sim.send_mail().unwrap();
+    let mut keys = Vec::new();
+    for _ in 0..2 {
+        assert_refused(sim.as_operator().retry("mails", id), Error::VALUE_CHANGED, "not failed");
+        let attempts = sim.work_on(&MAILS, |_, attempt| {
+            keys.push(attempt.key);
+            Err(JobError::from(std::fmt::Error))
+        });
+        assert_eq!(attempts, Ok(1));
+        assert_eq!(sim.failed_mails(), Ok(1));
+        sim.as_operator().retry("mails", id).unwrap();
+        assert_eq!(sim.failed_mails(), Ok(0));
+    }
+    assert_eq!(keys[0], keys[1]);
+    assert_eq!(sim.work_on(&MAILS, |_, _| Ok(())), Ok(1));
+    assert_refused(sim.as_operator().retry("mails", id), Error::NO_ROW, "no job 1");
+    // Only the totals are left, so the list of failed jobs is empty too.
+    assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"mails\0")).count(), 1);
+}

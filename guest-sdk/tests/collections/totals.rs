@@ -1,0 +1,342 @@
+//! Counts, sums and search, and how they stay right through deployments. `guest-js/tests/totals.test.ts` tests the
+//! same behaviour in TypeScript.
+//!
+//! Each test starts with the version `Summing` of a module. Its data must always equal that of a new cluster with the
+//! same rows, because the stored totals do not depend on the order of writes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_guest::native::ExportedModule;
+use quorate_guest::prelude::*;
+use quorate_guest::words;
+use quorate_sim::Sim;
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+struct Visit {
+    name: String,
+    day: u32,
+    cents: i64,
+}
+
+/// The id of a visit, and its new value. `None` removes the visit.
+type Change = (u32, Option<Visit>);
+
+const PLAIN: Index<u32, u32, Visit> = Index::new("visits-by-day", |visit| Some(visit.day));
+const BY_DAY: Index<u32, u32, Visit> = PLAIN.with_sum(|visit| visit.cents.into()).with_ranges();
+const STAGED: Index<u32, u32, Visit> = BY_DAY.staged();
+const TRIPLED: Index<u32, u32, Visit> = BY_DAY.with_sum(|visit| 3 * i128::from(visit.cents));
+const COUNTED: Index<u32, u32, Visit> = PLAIN.with_count();
+const BY_WORD: Index<String, u32, Visit> =
+    Index::each("visits-by-word", |visit: &Visit| words(&visit.name)).with_ranges();
+
+const VISITS: Table<u32, Visit> = Table::new("visits", &[&BY_DAY, &BY_WORD]);
+const UNINDEXED_VISITS: Table<u32, Visit> = Table::new("visits", &[]);
+const PLAIN_VISITS: Table<u32, Visit> = Table::new("visits", &[&PLAIN]);
+const STAGING_VISITS: Table<u32, Visit> = Table::new("visits", &[&STAGED, &BY_WORD]);
+const TRIPLED_VISITS: Table<u32, Visit> = Table::new("visits", &[&TRIPLED]);
+const COUNTED_VISITS: Table<u32, Visit> = Table::new("visits", &[&COUNTED]);
+
+/// Applies all changes, and returns the codes of the errors, which it handles.
+fn apply<M: Module>(
+    cx: &mut Context<'_, M>,
+    table: &Table<u32, Visit>,
+    changes: Vec<Change>,
+) -> Vec<u32> {
+    let mut codes = Vec::new();
+    for (id, visit) in changes {
+        let result = match visit {
+            Some(visit) => table.insert(cx, &id, &visit),
+            None => table.remove(cx, &id),
+        };
+        codes.extend(result.err().map(|error| error.code()));
+    }
+    codes
+}
+
+/// Defines a version of the module with these options and functions.
+macro_rules! version {
+    ($name:ident($($option:tt)*) { $($function:tt)* }) => {
+        struct $name;
+
+        #[module(name = "clinic", $($option)*)]
+        impl $name {
+            $($function)*
+        }
+    };
+}
+
+version!(Summing(collections(VISITS)) {
+    #[command]
+    fn change(cx: &mut Context<Self>, changes: Vec<Change>) -> Result<Vec<u32>> {
+        Ok(apply(cx, &VISITS, changes))
+    }
+
+    /// Returns text, such as "3 1250", because a sum can be too large for JSON.
+    #[query]
+    fn count_and_sum(cx: &ReadContext, start: u32, end: u32) -> Result<String> {
+        let totals = BY_DAY.totals_in(cx, start..end)?;
+        Ok(format!("{} {}", totals.count(), totals.sum()))
+    }
+
+    #[query]
+    fn count_words(cx: &ReadContext, start: String) -> Result<u64> {
+        Ok(BY_WORD.totals_starting_with(cx, &start)?.count())
+    }
+
+    #[query]
+    fn search(cx: &ReadContext, start: String, after: Option<String>) -> Result<Page<u32>> {
+        let page = VISITS.search(cx, &BY_WORD, &start).page(after.as_deref(), 1)?;
+        Ok(page.map(|(id, _)| id))
+    }
+});
+version!(Unindexed(collections(UNINDEXED_VISITS)) {
+    #[command]
+    fn change_unindexed(cx: &mut Context<Self>, changes: Vec<Change>) -> Result<Vec<u32>> {
+        Ok(apply(cx, &UNINDEXED_VISITS, changes))
+    }
+});
+version!(Plain(collections(PLAIN_VISITS)) {
+    #[command]
+    fn change_plain(cx: &mut Context<Self>, changes: Vec<Change>) -> Result<Vec<u32>> {
+        Ok(apply(cx, &PLAIN_VISITS, changes))
+    }
+
+    #[query]
+    fn count_that_is_not_kept(cx: &ReadContext) -> Result<u64> {
+        Ok(COUNTED.totals(cx, &1)?.count())
+    }
+});
+version!(Staging(collections(STAGING_VISITS)) {
+    #[command]
+    fn change_staging(cx: &mut Context<Self>, changes: Vec<Change>) -> Result<Vec<u32>> {
+        Ok(apply(cx, &STAGING_VISITS, changes))
+    }
+
+    #[query]
+    fn count_that_is_staged(cx: &ReadContext) -> Result<u64> {
+        Ok(BY_DAY.totals(cx, &1)?.count())
+    }
+});
+version!(Tripling(collections(TRIPLED_VISITS)) {
+    #[command]
+    fn change_tripled(cx: &mut Context<Self>, changes: Vec<Change>) -> Result<Vec<u32>> {
+        Ok(apply(cx, &TRIPLED_VISITS, changes))
+    }
+
+    #[query]
+    fn tripled_sum(cx: &ReadContext) -> Result<String> {
+        Ok(TRIPLED.totals_in(cx, ..)?.sum().to_string())
+    }
+});
+version!(Counting(collections(COUNTED_VISITS)) {
+    #[query]
+    fn count_of_day(cx: &ReadContext, day: u32) -> Result<u64> {
+        Ok(COUNTED.totals(cx, &day)?.count())
+    }
+
+    #[query]
+    fn count_of_all_days(cx: &ReadContext) -> Result<u64> {
+        Ok(COUNTED.totals_in(cx, ..)?.count())
+    }
+
+    #[query]
+    fn sum_of_day(cx: &ReadContext, day: u32) -> Result<String> {
+        Ok(COUNTED.totals(cx, &day)?.sum().to_string())
+    }
+});
+version!(Deleting(state_version = 2, collections(UNINDEXED_VISITS)) {
+    #[migrate(from = 1)]
+    fn delete_indexes(cx: &mut Context<Self>) -> Result<()> {
+        cx.delete_collection("visits-by-day")?;
+        cx.delete_collection("visits-by-word")
+    }
+});
+
+fn visit(day: u32, cents: i64) -> Visit {
+    Visit { name: String::new(), day, cents }
+}
+
+fn named(name: &str) -> Visit {
+    Visit { name: name.to_owned(), ..visit(1, 1) }
+}
+
+/// Returns changes that add visits. Visit 7 is on day 7, and costs 7 cents.
+fn numbered(count: u32) -> Vec<Change> {
+    (0..count).map(|id| (id, Some(visit(id, id.into())))).collect()
+}
+
+fn clinic(changes: Vec<Change>) -> Sim<Summing> {
+    let mut sim = Sim::native::<Summing>();
+    assert!(sim.change(changes).unwrap().is_empty());
+    sim
+}
+
+/// Returns the ids on each page of a search.
+fn pages(sim: &mut Sim<Summing>, start: &str) -> Vec<Vec<u32>> {
+    let mut pages = Vec::new();
+    let mut after = None;
+    loop {
+        let page = sim.search(start, after).unwrap();
+        pages.push(page.items);
+        if page.next.is_none() {
+            return pages;
+        }
+        after = page.next;
+    }
+}
+
+#[track_caller]
+fn deploy<N: ExportedModule>(sim: Sim<impl Sized>) -> Sim<N> {
+    sim.upgrade_to::<N>(b"").unwrap_or_else(|failed| panic!("{}", failed.why))
+}
+
+#[test]
+fn words_are_folded_as_in_typescript() {
+    let cases: Vec<(String, Vec<String>)> =
+        serde_json::from_str(include_str!("../../../guest-js/tests/words.json")).unwrap();
+    for (text, expected) in cases {
+        assert_eq!(words(&text), expected);
+    }
+}
+
+#[test]
+fn totals_have_the_bytes_of_the_library_for_typescript() {
+    let state = clinic(numbered(300)).state();
+    let stored = |key: &[u8]| String::from_utf8(state[key].clone()).unwrap();
+    assert_eq!(stored(b"visits-by-day\0\0\0\0\x07\0\0\0\x07"), r#"{"amount":7,"field":4}"#);
+    let node = |level: u8, day: u32| {
+        let prefix = b"quorate.totals\0visits-by-day\0\x01".as_slice();
+        stored(&[prefix, &[level], &day.to_be_bytes()].concat())
+    };
+    assert_eq!(node(0, 7), r#"{"count":1,"sum":7}"#);
+    assert_eq!(node(2, 94), r#"{"count":95,"sum":4465}"#);
+    assert_eq!(node(2, 174), r#"{"count":80,"sum":10760}"#);
+}
+
+#[test]
+fn totals_of_ranges_equal_a_scan_after_random_writes() {
+    let mut seed = 1_u64;
+    let mut below = |bound: u64| {
+        seed = seed * 48_271 % 0x7fff_ffff;
+        (seed % bound) as u32
+    };
+    let mut sim = clinic(Vec::new());
+    let mut rows = BTreeMap::<u32, Option<Visit>>::new();
+    for _ in 0..8 {
+        let mut changes = Vec::new();
+        for _ in 0..150 {
+            let row = visit(below(600), i64::from(below(200)) - 100);
+            let row = if below(3) == 0 { None } else { Some(row) };
+            changes.push((below(400), row));
+        }
+        rows.extend(changes.clone());
+        sim.change(changes).unwrap();
+        for _ in 0..20 {
+            let days = below(600)..below(700);
+            let found = rows.values().flatten().filter(|row| days.contains(&row.day));
+            let cents: Vec<i64> = found.map(|row| row.cents).collect();
+            let expected = format!("{} {}", cents.len(), cents.iter().sum::<i64>());
+            assert_eq!(sim.count_and_sum(days.start, days.end), Ok(expected));
+        }
+    }
+    assert_eq!(sim.state(), clinic(rows.into_iter().collect()).state());
+}
+
+#[test]
+fn sum_beyond_64_bits_is_exact() {
+    let mut sim = clinic((0..3).map(|id| (id, Some(visit(7, i64::MAX)))).collect());
+    assert_eq!(sim.count_and_sum(0, 8), Ok(format!("3 {}", 3 * i128::from(i64::MAX))));
+}
+
+#[test]
+fn refused_write_changes_no_total() {
+    let mut sim = clinic(numbered(3));
+    let before = sim.state();
+    let many_words: Vec<String> = (0..257).map(|number| format!("w{number}")).collect();
+    let codes = sim.change(vec![(1, Some(named(&many_words.join(" "))))]);
+    assert_eq!(codes, Ok(vec![Error::VALUE_TOO_LARGE]));
+    assert_eq!(sim.state(), before);
+
+    let mut sim = deploy::<Tripling>(sim);
+    let codes = sim.change_tripled(vec![(1, Some(visit(1, i64::MAX)))]);
+    assert_eq!(codes, Ok(vec![Error::NOT_ENCODABLE]));
+    assert_eq!(sim.tripled_sum().unwrap(), "9");
+}
+
+#[test]
+fn missing_totals_trap() {
+    let mut sim = deploy::<Counting>(clinic(numbered(3)));
+    assert_eq!(sim.count_of_day(1), Ok(1));
+    assert!(sim.count_of_all_days().unwrap_err().trap().is_some());
+    assert!(sim.sum_of_day(1).unwrap_err().trap().is_some());
+}
+
+#[test]
+fn totals_trap_if_the_table_lists_another_form_of_the_index() {
+    let mut sim = deploy::<Plain>(clinic(numbered(3)));
+    assert!(sim.count_that_is_not_kept().unwrap_err().trap().is_some());
+    let mut sim = deploy::<Staging>(sim);
+    assert!(sim.count_that_is_staged().unwrap_err().trap().is_some());
+}
+
+#[test]
+fn search_returns_each_row_once_across_pages() {
+    let names = ["Müller Mulder", "Ann Mull", "Meier", "MÜLLER-Müller"];
+    let mut sim = clinic((0..).zip(names).map(|(id, name)| (id, Some(named(name)))).collect());
+    assert_eq!(pages(&mut sim, "mul").concat(), [0, 1, 3]);
+    assert_eq!(sim.count_words("mul"), Ok(4));
+}
+
+#[test]
+fn search_continues_through_a_long_run_of_repeats() {
+    let many_words: Vec<String> = (0..256).map(|number| format!("a{number}")).collect();
+    let last = (1, Some(named("az")));
+    let mut sim = clinic(vec![(0, Some(named(&many_words.join(" ")))), last]);
+    let pages = pages(&mut sim, "a");
+    assert_eq!(pages.concat(), [0, 1]);
+    assert!(pages[1].is_empty(), "the repeats of visit 0 exceed the size of a page");
+}
+
+#[test]
+fn changed_amount_function_corrects_the_totals() {
+    let mut sim = deploy::<Tripling>(clinic(numbered(4)));
+    assert_eq!(sim.tripled_sum().unwrap(), "18");
+    assert_eq!(deploy::<Summing>(sim).state(), clinic(numbered(4)).state());
+}
+
+#[test]
+fn totals_are_rebuilt_after_a_version_without_them_has_written() {
+    let changes = vec![(0, None), (1, Some(visit(900, 5)))];
+    // Clearing the leftovers of this many rows takes two steps.
+    let rows = numbered(600);
+    let expected = clinic([rows.clone(), changes.clone()].concat()).state();
+
+    let mut sim = deploy::<Unindexed>(clinic(rows.clone()));
+    sim.change_unindexed(changes.clone()).unwrap();
+    assert_eq!(deploy::<Summing>(sim).state(), expected);
+
+    let mut sim = deploy::<Plain>(clinic(rows));
+    sim.change_plain(changes).unwrap();
+    assert_eq!(deploy::<Summing>(sim).state(), expected);
+}
+
+#[test]
+fn staged_totals_include_writes_during_clearing_and_filling() {
+    let mut all_changes = numbered(300);
+    let mut sim = deploy::<Staging>(deploy::<Unindexed>(clinic(all_changes.clone())));
+    for step in 0..30 {
+        let changes = vec![(step, None), (299 - step, Some(visit(step, 1000)))];
+        all_changes.extend(changes.clone());
+        sim.change_staging(changes).unwrap();
+        sim.advance(Duration::from_millis(1));
+    }
+    sim.advance(Duration::from_secs(1));
+    assert_eq!(sim.state(), clinic(all_changes).state());
+}
+
+#[test]
+fn deleting_an_index_deletes_its_totals() {
+    let sim = deploy::<Deleting>(clinic(numbered(3)));
+    assert!(sim.state().keys().all(|key| key.starts_with(b"visits\0")));
+}

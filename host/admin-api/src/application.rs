@@ -1,0 +1,255 @@
+//! The JSON of the routes that show the application: `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/jobs` and
+//! `/v1/data/timers`. docs/internals/admin.md has examples.
+//!
+//! Stored JSON is always passed on as text, because a parser could round its numbers.
+
+use std::collections::BTreeMap;
+
+use quorate_upgrade::declared::Column;
+use serde::{Deserialize, Serialize};
+
+use crate::{ValueFormat, text};
+
+/// The collections that the author of the module knows. Indexes and the records of the library are not among them.
+#[derive(Debug, Serialize)]
+pub struct Catalog {
+    pub described: Described,
+    pub collections: Vec<CatalogCollection>,
+    /// False if the search ended early, so that there may be other collections.
+    pub complete: bool,
+}
+
+/// How much the library of the module says about its collections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Described {
+    Fully,
+    /// The library names kinds and columns, but neither the types of keys nor the tables of indexes.
+    Partly,
+    No,
+}
+
+#[derive(Debug, Serialize)]
+pub struct CatalogCollection {
+    pub name: String,
+    /// For example `map` or `jobs`. It is `unknown` for stored data that the module does not declare.
+    pub kind: String,
+    pub keys: u64,
+    /// True if the collection has more keys than were counted.
+    pub more: bool,
+    /// The types of the parts of a key. Null if they are unknown.
+    pub key: Option<Vec<String>>,
+    pub codec: String,
+    /// The version in which rows are written.
+    pub version: u32,
+    pub editable: bool,
+    pub columns: Vec<Column>,
+    pub indexes: Vec<CatalogIndex>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<JobCounts>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct CatalogIndex {
+    pub name: String,
+    /// The types of the parts of the field. Null if they are unknown.
+    pub field: Option<Vec<String>>,
+    pub unique: bool,
+    pub staged: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct JobCounts {
+    pub waiting: u64,
+    pub running: u64,
+    pub pausing: u64,
+    pub failed: u64,
+    pub finished: u64,
+    /// The sessions that take these jobs. They are counted only as far as keys are.
+    pub workers: u64,
+}
+
+/// The start of a stored value.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Excerpt {
+    pub text: String,
+    /// True if the value goes on.
+    pub cut: bool,
+}
+
+impl Excerpt {
+    pub fn new(text: &str, chars_max: usize) -> Self {
+        match text.char_indices().nth(chars_max) {
+            Some((end, _)) => Self { text: text[..end].to_owned(), cut: true },
+            None => Self { text: text.to_owned(), cut: false },
+        }
+    }
+}
+
+/// The parameters of `GET /v1/data/rows`. The bounds apply to the field of the index, or else to the key.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RowSelection {
+    pub collection: String,
+    pub index: Option<String>,
+    pub eq: Option<String>,
+    pub prefix: Option<String>,
+    /// The first value of a range, which belongs to it.
+    pub from: Option<String>,
+    /// The last value of a range, which belongs to it.
+    pub to: Option<String>,
+    pub descending: bool,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    pub limit: Option<usize>,
+    pub stale: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct RowPage {
+    pub rows: Vec<RowInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct RowInfo {
+    /// The text with which the other routes name this key.
+    pub key: String,
+    /// The parts of the key for people, if their types are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_parts: Option<Vec<String>>,
+    /// The parts of the field by which an index has found the row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub field: Option<Vec<String>>,
+    /// The version in which the row is stored.
+    pub version: u32,
+    /// Length of the stored value.
+    pub bytes: usize,
+    #[serde(flatten)]
+    pub content: RowContent,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum RowContent {
+    /// The JSON of each field, by its name.
+    Cells { cells: BTreeMap<String, Excerpt> },
+    /// The value of a collection without columns.
+    Value { value: Excerpt, format: ValueFormat },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobStage {
+    /// The job waits for a worker.
+    Waiting,
+    Running,
+    /// An attempt has failed, and the next one follows after a pause.
+    Pausing,
+    /// The last attempt has failed.
+    Failed,
+}
+
+/// The parameters of `GET /v1/data/jobs`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobSelection {
+    pub collection: String,
+    pub state: JobStage,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    pub limit: Option<usize>,
+    #[serde(default)]
+    pub stale: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct JobPage {
+    pub jobs: Vec<JobInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct JobInfo {
+    #[serde(with = "text")]
+    pub id: u64,
+    pub state: JobStage,
+    pub attempt: u32,
+    pub attempts_left: u32,
+    pub capability: String,
+    /// The session that runs the job.
+    pub worker: Option<String>,
+    /// The reason why the last attempt has failed.
+    pub error: Option<String>,
+    /// The end of the lease of a running job, or the next attempt of a pausing one.
+    pub due: Option<String>,
+    pub payload: Excerpt,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TimerFilter {
+    /// The timers that the module has set itself.
+    Waiting,
+    /// The timers of all kinds whose last run has failed.
+    Failing,
+    Schedules,
+}
+
+/// The parameters of `GET /v1/data/timers`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TimerSelection {
+    pub show: TimerFilter,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    pub limit: Option<usize>,
+    #[serde(default)]
+    pub stale: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct TimerPage {
+    pub timers: Vec<TimerInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TimerKind {
+    /// The module has set the timer itself.
+    Timer,
+    Schedule,
+    /// The timer ends the lease or the pause of a job.
+    Job,
+    /// The timer tells the module again that a session has ended.
+    SessionEnd,
+    /// The library continues some work, such as filling an index.
+    Library,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct TimerInfo {
+    pub kind: TimerKind,
+    pub name: String,
+    pub key: String,
+    pub due: String,
+    /// The interval of a timer that repeats.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    /// The cron expression of a schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression: Option<String>,
+    /// The time at which the timer was first due, if its runs have failed since then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<String>,
+    /// The reason why the last run has failed, if the node still knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}

@@ -1,0 +1,79 @@
+//! [`Application`]: the data of a module, together with the module's declarations of its collections.
+//!
+//! With the declarations, the host can read rows, indexes, jobs and timers from the stored bytes, which are the same in
+//! both libraries (docs/internals/formats.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the methods.
+//!
+//! A *state key* is a key of the replicated state. For the module's data, it is one byte, and then the stored key.
+
+use std::sync::Arc;
+
+use quorate_core::context::MODULE_DATA;
+use quorate_core::state::{Fault, StateView};
+use quorate_upgrade::declared::Declared;
+
+use super::KeyTypes;
+
+/// The names of the libraries' own records begin with this.
+const LIBRARY_PREFIX: &str = "quorate.";
+
+#[derive(Debug)]
+pub struct Application {
+    pub state: Arc<dyn StateView>,
+    /// `None` if the module does not describe its data.
+    pub declared: Option<Vec<Declared>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum ReadError {
+    /// The request is wrong, for this reason.
+    Invalid(String),
+    /// The cluster still has the first core level, which stores timers in another format.
+    FirstLevel,
+    Fault(Fault),
+}
+
+impl From<Fault> for ReadError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl Application {
+    pub(super) fn declarations(&self) -> impl Iterator<Item = &Declared> {
+        self.declared.iter().flatten()
+    }
+
+    /// Finds a collection or an index. Timers have names of their own, so they are left out.
+    pub(super) fn find(&self, name: &str) -> Option<&Declared> {
+        self.declarations().find(|declared| declared.name == name && declared.kind != "timers")
+    }
+}
+
+/// Returns `None` if the types are unknown.
+pub(super) fn key_types(declared: &Declared) -> Option<KeyTypes> {
+    KeyTypes::new(declared.key.as_deref()?)
+}
+
+/// Returns the state key that consists of the name of a collection, a zero byte, and `rest`.
+pub(super) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
+    [&[MODULE_DATA], name.as_bytes(), &[0], rest].concat()
+}
+
+/// Returns the prefix of the state keys of the rows, or of the entries of an index.
+pub(super) fn rows_prefix(declared: &Declared) -> Vec<u8> {
+    state_key(&declared.name, &declared.row_marker)
+}
+
+/// Stands in for the declaration of a collection that has data, but that the module does not declare.
+pub(super) fn undeclared(name: &str) -> Declared {
+    Declared {
+        name: name.to_owned(),
+        kind: "unknown".to_owned(),
+        version: 1,
+        ..Declared::default()
+    }
+}
+
+pub(super) fn is_library_name(name: &str) -> bool {
+    name.starts_with(LIBRARY_PREFIX)
+}

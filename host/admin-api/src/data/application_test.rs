@@ -1,0 +1,304 @@
+//! Tests the catalog, rows, jobs and timers, over states that are written by hand as the libraries write them.
+//!
+//! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string.
+
+use std::sync::Arc;
+
+use quorate_core::codec::Record as _;
+use quorate_core::keys::{self, TimerEvent};
+use quorate_core::levels;
+use quorate_core::memory::InMemoryState;
+use quorate_core::records::{FeatureLevels, Timer};
+use quorate_upgrade::declared::{Column, Declared, IndexOptions};
+use serde_json::{Value, json};
+
+use super::application::state_key;
+use super::{Application, KeyTypes, ReadError};
+use crate::{JobSelection, JobStage, RowSelection, TimerFilter, TimerSelection};
+
+const SECOND_US: u64 = 1_000_000;
+
+/// A state and its declarations.
+#[derive(Default)]
+struct Fixture {
+    state: InMemoryState,
+    declared: Vec<Declared>,
+}
+
+fn names(types: &[&str]) -> Vec<String> {
+    types.iter().map(|name| (*name).to_owned()).collect()
+}
+
+fn declared(name: &str, kind: &str, key: &[&str]) -> Declared {
+    let key = Some(names(key));
+    Declared { name: name.into(), kind: kind.into(), key, version: 1, ..Declared::default() }
+}
+
+impl Fixture {
+    fn put(&mut self, name: &str, key_parts: &[&[u8]], value: &str) {
+        self.state.0.insert(state_key(name, &key_parts.concat()), value.as_bytes().into());
+    }
+
+    fn set_timer(&mut self, key: &[u8], timer: &Timer) {
+        let event = TimerEvent::Module(key).name();
+        self.state.0.insert(keys::timer(&event), timer.to_bytes().into());
+        self.state.0.insert(keys::timer_by_due(timer.due_us, &event), Vec::new().into());
+    }
+
+    fn application(mut self) -> Application {
+        let newest = FeatureLevels { core: levels::NEWEST, engine: 1 };
+        self.state.0.insert(keys::LEVELS.to_vec(), newest.to_bytes().into());
+        Application { state: Arc::new(self.state), declared: Some(self.declared) }
+    }
+}
+
+fn timer_at(seconds: u64, payload: &[u8]) -> Timer {
+    let due_us = seconds * SECOND_US;
+    Timer { due_us, first_due_us: due_us, payload: payload.to_vec() }
+}
+
+/// Returns the table `visits` at version 2, with the index `by-name` and the staged index `by-room`. The row 1 is not
+/// converted yet.
+fn clinic() -> Fixture {
+    let index = |name: &str, staged| Declared {
+        index: Some(IndexOptions { table: "visits".into(), unique: false, staged }),
+        ..declared(name, "index", &["string"])
+    };
+    let columns = vec![Column { names: names(&["cents"]), type_name: "u64".into() }];
+    let visits = Declared { columns, version: 2, ..declared("visits", "map", &["u64"]) };
+    let declared = vec![visits, index("by-name", false), index("by-room", true)];
+    let mut fixture = Fixture { declared, ..Fixture::default() };
+    for (id, name) in (1_u64..).zip(["bob", "anna", "ann", "cy", "ann"]) {
+        let row = if id == 1 { r#"{"euros":1}"# } else { r#"v2 {"cents":9007199254740993}"# };
+        fixture.put("visits", &[&id.to_be_bytes()], row);
+        fixture.put("by-name", &[name.as_bytes(), b"\0\x01", &id.to_be_bytes()], "");
+    }
+    fixture
+}
+
+/// Selects rows of `visits`, with these parameters.
+fn selection(parameters: Value) -> RowSelection {
+    let selection: RowSelection = serde_json::from_value(parameters).unwrap();
+    RowSelection { collection: "visits".into(), ..selection }
+}
+
+/// Reads all pages, one row at a time, and returns the keys.
+fn keys_of(application: &Application, parameters: Value) -> Vec<String> {
+    let mut selection = RowSelection { limit: Some(1), ..selection(parameters) };
+    let mut keys = Vec::new();
+    loop {
+        let page = application.rows(&selection).unwrap();
+        keys.extend(page.rows.into_iter().map(|row| row.key));
+        let Some(next) = page.next else { return keys };
+        selection.after = Some(next);
+    }
+}
+
+#[test]
+fn catalog_has_tables_and_leftovers_but_no_indexes_or_records_of_the_library() {
+    let mut fixture = clinic();
+    fixture.put("quorate.totals", &[b"x"], "{}");
+    fixture.put("old", &[b"x"], "1");
+    fixture.declared.push(declared("empty", "set", &["unknown"]));
+    let catalog = fixture.application().catalog().unwrap();
+
+    let names: Vec<_> = catalog.collections.iter().map(|found| found.name.as_str()).collect();
+    assert_eq!(names, ["empty", "old", "visits"]);
+    let catalog = json!(catalog);
+    assert_eq!(catalog["described"], "fully");
+    assert_eq!(catalog["collections"][0]["key"], Value::Null);
+    assert_eq!(catalog["collections"][1]["kind"], "unknown");
+    let visits = &catalog["collections"][2];
+    assert_eq!(visits["keys"], 5);
+    let index = json!({"name": "by-name", "field": ["string"], "unique": false, "staged": false});
+    assert_eq!(visits["indexes"][0], index);
+}
+
+#[test]
+fn rows_of_an_older_library_can_be_listed_but_not_searched() {
+    let mut fixture = clinic();
+    for declared in &mut fixture.declared {
+        declared.key = None;
+        declared.index = None;
+    }
+    let partly = fixture.application();
+    let undescribed = Application { declared: None, ..clinic().application() };
+    assert_eq!(json!(partly.catalog().unwrap())["described"], "partly");
+    assert_eq!(json!(undescribed.catalog().unwrap())["described"], "no");
+    for application in [partly, undescribed] {
+        assert_eq!(keys_of(&application, json!({})), ["1", "2", "3", "4", "5"]);
+        for search in [json!({"eq": "1"}), json!({"index": "by-name"})] {
+            assert!(matches!(application.rows(&selection(search)), Err(ReadError::Invalid(_))));
+        }
+    }
+}
+
+#[test]
+fn rows_are_found_by_value_range_and_prefix_in_both_directions() {
+    let application = clinic().application();
+    let cases: [(Value, &[&str]); 8] = [
+        (json!({"index": "by-name"}), &["3", "5", "2", "1", "4"]),
+        (json!({"index": "by-name", "eq": "ann"}), &["3", "5"]),
+        (json!({"index": "by-name", "prefix": "ann"}), &["3", "5", "2"]),
+        (json!({"index": "by-name", "from": "anna", "to": "bob"}), &["2", "1"]),
+        (json!({"index": "by-name", "to": "ann"}), &["3", "5"]),
+        (json!({"index": "by-name", "from": "z", "to": "a"}), &[]),
+        (json!({"from": "4"}), &["4", "5"]),
+        (json!({"eq": "2"}), &["2"]),
+    ];
+    for (mut parameters, expected) in cases {
+        assert_eq!(keys_of(&application, parameters.clone()), expected, "{parameters}");
+        parameters["descending"] = true.into();
+        let mut reversed = keys_of(&application, parameters.clone());
+        reversed.reverse();
+        assert_eq!(reversed, expected, "{parameters}");
+    }
+}
+
+#[test]
+fn cells_keep_their_digits_and_an_old_row_keeps_its_fields() {
+    let page = json!(clinic().application().rows(&selection(json!({}))).unwrap());
+    assert_eq!(page["rows"][0]["version"], 1);
+    assert_eq!(page["rows"][0]["cells"], json!({"euros": {"text": "1", "cut": false}}));
+    assert_eq!(page["rows"][1]["version"], 2);
+    assert_eq!(page["rows"][1]["cells"]["cents"]["text"], "9007199254740993");
+}
+
+#[test]
+fn wrong_selection_is_refused_with_its_cause() {
+    let application = clinic().application();
+    for (parameters, cause) in [
+        (json!({"index": "by-room"}), "is staged"),
+        (json!({"index": "visits"}), "names no index"),
+        (json!({"eq": "-1"}), "expected an unsigned integer of 64 bits"),
+        (json!({"prefix": "1"}), "only a string has a prefix"),
+        (json!({"eq": "1", "to": "2"}), "choose one of"),
+        (json!({"after": "x"}), "the next of a page"),
+        (json!({"limit": 0}), "limit must be"),
+    ] {
+        let Err(ReadError::Invalid(text)) = application.rows(&selection(parameters)) else {
+            panic!("not refused: {cause}")
+        };
+        assert!(text.contains(cause), "{text}");
+    }
+}
+
+#[test]
+fn each_type_of_key_has_the_encoding_of_the_libraries() {
+    for (type_name, text, encoded) in [
+        ("u8", "255", "ff"),
+        ("u128", "340282366920938463463374607431768211455", "ffffffffffffffffffffffffffffffff"),
+        ("i16", "-1", "7fff"),
+        ("i128", "-170141183460469231731687303715884105728", "00000000000000000000000000000000"),
+        ("bool", "true", "01"),
+        ("string", "\"a,\0", "22612c00ff0001"),
+        ("bytes", "0x0001", "00ff010001"),
+        ("array-2", "0x0001", "0001"),
+        ("uuid", "0b1c2d3e-4f50-4162-8374-8596a7b8c9da", "0b1c2d3e4f50416283748596a7b8c9da"),
+        ("timestamp", "1970-01-01T00:00:00.000001Z", "0000000000000001"),
+        ("timestamp", "18446744073709551615", "ffffffffffffffff"),
+        ("date", "1970-01-01", "800af93b"),
+        ("date-time", "1969-12-31T23:59:59Z", "7fffffffffffffff00000000"),
+    ] {
+        let types = KeyTypes::new(&names(&[type_name])).unwrap();
+        let encoded = hex::decode(encoded).unwrap();
+        assert_eq!(types.encode(text).unwrap(), encoded, "{text}");
+        assert_eq!(types.decode_whole(&encoded).unwrap(), [text]);
+    }
+}
+
+#[test]
+fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
+    let types = KeyTypes::new(&names(&["string", "i8"])).unwrap();
+    assert_eq!(types.encode(r#""a,b", -128"#).unwrap(), b"a,b\0\x01\0");
+    assert_eq!(types.encode("a").unwrap(), b"a\0\x01");
+    assert_eq!(types.encode_prefix("a").unwrap(), b"a");
+    for wrong in ["a,128", "a,-129", "a,1,2", "\"a"] {
+        assert!(types.encode(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn jobs_are_listed_by_their_state() {
+    let mut fixture = Fixture::default();
+    fixture.declared.push(declared("mails", "jobs", &["u64"]));
+    for (id, state) in (1_u64..).zip(["failed", "failed", "waiting", "running", "pausing"]) {
+        let job = format!(
+            r#"{{"capability":"c","payload":9007199254740993,"state":"{state}","attempt":1,"attempts-left":0,"error":"no"}}"#
+        );
+        let id = id.to_be_bytes();
+        fixture.put("mails", &[&[0], &id], &job);
+        match state {
+            "failed" => fixture.put("mails", &[&[2], &id], ""),
+            "waiting" => fixture.put("mails", &[b"\x01c\0\x01", &id], ""),
+            _ => fixture.set_timer(&[&b"mails\0"[..], &id].concat(), &timer_at(9, b"")),
+        }
+    }
+    fixture.put("mails", &[&[3], &[7; 16]], r#"{"jobs":[4]}"#);
+    let application = fixture.application();
+
+    let jobs = |state| {
+        let collection = "mails".to_owned();
+        let selection = JobSelection { collection, state, after: None, limit: None, stale: false };
+        application.jobs(&selection).unwrap().jobs
+    };
+    let ids = |state| jobs(state).iter().map(|job| job.id).collect::<Vec<_>>();
+    assert_eq!(ids(JobStage::Failed), [2, 1]);
+    assert_eq!(ids(JobStage::Waiting), [3]);
+    assert_eq!(ids(JobStage::Running), [4]);
+    assert_eq!(ids(JobStage::Pausing), [5]);
+    let pausing = jobs(JobStage::Pausing).remove(0);
+    assert_eq!(pausing.due.as_deref(), Some("1970-01-01T00:00:09.000Z"));
+    assert_eq!(pausing.error.as_deref(), Some("no"));
+    assert_eq!(pausing.payload.text, "9007199254740993");
+}
+
+fn timers(application: &Application, show: TimerFilter, after: Option<&str>) -> Value {
+    let after = after.map(str::to_owned);
+    let selection = TimerSelection { show, after, limit: None, stale: false };
+    json!(application.timers(&selection, |_| Some("no stock".to_owned())).unwrap())
+}
+
+#[test]
+fn timers_schedules_and_failures_are_told_apart() {
+    let declared = vec![declared("holds", "timers", &["u8"]), declared("mails", "jobs", &["u64"])];
+    let mut fixture = Fixture { declared, ..Fixture::default() };
+    fixture.set_timer(b"holds\0\x07", &timer_at(1, &SECOND_US.to_be_bytes()));
+    fixture.set_timer(b"mails\0\0\0\0\0\0\0\0\x01", &timer_at(2, b""));
+    fixture.set_timer(b"quorate:schedule nightly 3", &timer_at(180, b"3 0 * * *"));
+    fixture.set_timer(b"\0background\0visits", &Timer { first_due_us: 0, ..timer_at(60, b"") });
+    let application = fixture.application();
+
+    let waiting = json!({"kind": "timer", "name": "holds", "key": "7",
+        "due": "1970-01-01T00:00:01.000Z", "every-ms": 1000});
+    assert_eq!(timers(&application, TimerFilter::Waiting, None), json!({"timers": [waiting]}));
+    let schedule = json!({"kind": "schedule", "name": "nightly", "key": "",
+        "due": "1970-01-01T00:03:00.000Z", "expression": "3 0 * * *"});
+    assert_eq!(timers(&application, TimerFilter::Schedules, None), json!({"timers": [schedule]}));
+    let failing = json!({"kind": "library", "name": "background", "key": "visits", "error": "no stock",
+        "due": "1970-01-01T00:01:00.000Z", "failing-since": "1970-01-01T00:00:00.000Z"});
+    assert_eq!(timers(&application, TimerFilter::Failing, None), json!({"timers": [failing]}));
+}
+
+#[test]
+fn search_among_many_timers_ends_early_and_can_be_continued() {
+    let mut fixture = Fixture::default();
+    for number in 0..10_001 {
+        fixture.set_timer(format!("plain {number}").as_bytes(), &timer_at(1, b""));
+    }
+    fixture.set_timer(b"late", &Timer { first_due_us: 0, ..timer_at(2, b"") });
+    let application = fixture.application();
+
+    let first = timers(&application, TimerFilter::Failing, None);
+    assert_eq!(first["timers"], json!([]));
+    let second = timers(&application, TimerFilter::Failing, Some(first["next"].as_str().unwrap()));
+    assert_eq!(second["timers"][0]["key"], "late");
+}
+
+#[test]
+fn timers_of_the_first_level_are_not_misread() {
+    let application = Application { state: Arc::new(InMemoryState::default()), declared: None };
+    let selection =
+        TimerSelection { show: TimerFilter::Waiting, after: None, limit: None, stale: false };
+    assert_eq!(application.timers(&selection, |_| None).unwrap_err(), ReadError::FirstLevel);
+}

@@ -1,0 +1,95 @@
+//! Lists the collections as the author of the module knows them: with their columns and indexes, and without the
+//! records that the library keeps for itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::state::Fault;
+use quorate_upgrade::declared::Declared;
+
+use super::application::{is_library_name, key_types, rows_prefix, undeclared};
+use super::pages::{COUNT_EFFORT_MAX, KeyCount, Span};
+use super::{Application, collections};
+use crate::{Catalog, CatalogCollection, CatalogIndex, Described};
+
+/// The declarations of these kinds have no rows of their own.
+const KINDS_WITHOUT_ROWS: [&str; 3] = ["index", "sessions", "timers"];
+
+impl Application {
+    /// Lists the declared collections, and the stored ones that the module does not declare, in the order of their
+    /// names.
+    pub fn catalog(&self) -> Result<Catalog, Fault> {
+        let mut by_name = BTreeMap::new();
+        for declared in self.declarations() {
+            if !KINDS_WITHOUT_ROWS.contains(&declared.kind.as_str()) {
+                let count = Span::with_prefix(rows_prefix(declared)).count(&*self.state)?;
+                by_name.insert(declared.name.clone(), self.catalog_collection(declared, count)?);
+            }
+        }
+        let stored = collections(&mut Arc::clone(&self.state), COUNT_EFFORT_MAX)?;
+        for found in stored.collections {
+            if self.find(&found.name).is_none() && !is_library_name(&found.name) {
+                let count = KeyCount { keys: found.keys, more: found.more };
+                let collection = self.catalog_collection(&undeclared(&found.name), count)?;
+                by_name.insert(found.name, collection);
+            }
+        }
+        Ok(Catalog {
+            described: self.described(),
+            collections: by_name.into_values().collect(),
+            complete: stored.complete,
+        })
+    }
+
+    fn described(&self) -> Described {
+        match &self.declared {
+            None => Described::No,
+            Some(all) if all.iter().all(|declared| declared.key.is_some()) => Described::Fully,
+            Some(_) => Described::Partly,
+        }
+    }
+
+    fn catalog_collection(
+        &self,
+        declared: &Declared,
+        count: KeyCount,
+    ) -> Result<CatalogCollection, Fault> {
+        let is_jobs = declared.kind == "jobs";
+        Ok(CatalogCollection {
+            name: declared.name.clone(),
+            kind: declared.kind.clone(),
+            keys: count.keys,
+            more: count.more,
+            key: known_type_names(declared),
+            codec: declared.codec.clone(),
+            version: declared.version,
+            editable: declared.is_editable,
+            columns: declared.columns.clone(),
+            indexes: self.indexes_of(&declared.name),
+            jobs: if is_jobs { Some(self.job_counts(&declared.name)?) } else { None },
+        })
+    }
+
+    fn indexes_of(&self, table: &str) -> Vec<CatalogIndex> {
+        let mut indexes = Vec::new();
+        for declared in self.declarations() {
+            if let Some(options) = &declared.index
+                && options.table == table
+            {
+                indexes.push(CatalogIndex {
+                    name: declared.name.clone(),
+                    field: known_type_names(declared),
+                    unique: options.unique,
+                    staged: options.staged,
+                });
+            }
+        }
+        indexes
+    }
+}
+
+/// Returns the types of the parts of the key, if this node can encode all of them.
+fn known_type_names(declared: &Declared) -> Option<Vec<String>> {
+    key_types(declared)?;
+    declared.key.clone()
+}

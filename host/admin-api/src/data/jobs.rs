@@ -1,0 +1,121 @@
+//! Reads the jobs of a collection by their state, without a scan of the jobs in other states.
+//!
+//! guest-sdk/src/store/job_records.rs describes the stored records. Each state has a list that leads to its jobs:
+//!
+//! - Waiting and failed jobs each have a record whose key ends with the id.
+//! - The record of a worker has the ids of the jobs that it runs.
+//! - Pausing and running jobs each have a timer whose key ends with the id.
+
+use quorate_core::keys::{self, TimerEvent};
+use quorate_core::records::{self, Timer};
+use quorate_core::state::{Fault, Order};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::application::state_key;
+use super::pages::{PageRequest, Span};
+use super::{Application, ReadError};
+use crate::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
+
+// The byte after the name of the collection says which kind of record a key has.
+const JOB: u8 = 0;
+const WAITING: u8 = 1;
+const FAILED: u8 = 2;
+const WORKER: u8 = 3;
+
+const PAYLOAD_CHARS_MAX: usize = 2000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct StoredJob {
+    capability: String,
+    payload: Option<Box<RawValue>>,
+    state: JobStage,
+    worker: Option<String>,
+    attempt: u32,
+    attempts_left: u32,
+    error: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct StoredWorker {
+    jobs: Vec<u64>,
+}
+
+impl Application {
+    /// Returns failed jobs with the newest first, and other jobs in the order of their list.
+    pub fn jobs(&self, selection: &JobSelection) -> Result<JobPage, ReadError> {
+        self.check_timers_are_readable()?;
+        let name = selection.collection.as_str();
+        let stage = selection.state;
+        if self.find(name).is_none_or(|declared| declared.kind != "jobs") {
+            return Err(ReadError::Invalid(format!("the module declares no jobs {name}")));
+        }
+        let list = Span::with_prefix(match stage {
+            JobStage::Waiting => state_key(name, &[WAITING]),
+            JobStage::Failed => state_key(name, &[FAILED]),
+            JobStage::Running => state_key(name, &[WORKER]),
+            JobStage::Pausing => timer_key(name, &[]),
+        });
+        let order = if stage == JobStage::Failed { Order::Descending } else { Order::Ascending };
+        let request =
+            PageRequest { after: selection.after.as_deref(), limit: selection.limit, order };
+        let page = list.page(&*self.state, &request, |key, value| {
+            let ids = match stage {
+                JobStage::Running => decode::<StoredWorker>(name, value)?.jobs,
+                _ => Vec::from_iter(key.last_chunk().copied().map(u64::from_be_bytes)),
+            };
+            let mut jobs = Vec::new();
+            for id in ids {
+                jobs.extend(self.job(name, id)?.filter(|job| job.state == stage));
+            }
+            Ok(jobs)
+        })?;
+        Ok(JobPage { jobs: page.items, next: page.next })
+    }
+
+    pub(super) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
+        let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
+        let Some(totals) = self.state.get(&state_key(name, &[]))? else {
+            return Ok(JobCounts { workers, ..JobCounts::default() });
+        };
+        let numbers = totals.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
+        match numbers.collect::<Vec<_>>()[..] {
+            [_submitted, waiting, pausing, running, failed, finished] => {
+                Ok(JobCounts { waiting, running, pausing, failed, finished, workers })
+            }
+            _ => Err(Fault::new(format!("the totals of the jobs {name} are not six numbers"))),
+        }
+    }
+
+    fn job(&self, name: &str, id: u64) -> Result<Option<JobInfo>, Fault> {
+        let key = state_key(name, &[&[JOB][..], &id.to_be_bytes()].concat());
+        let Some(value) = self.state.get(&key)? else { return Ok(None) };
+        let job: StoredJob = decode(name, &value)?;
+        let timer: Option<Timer> =
+            records::read(&*self.state, &timer_key(name, &id.to_be_bytes()))?;
+        let payload = job.payload.as_deref().map_or("null", RawValue::get);
+        Ok(Some(JobInfo {
+            id,
+            state: job.state,
+            attempt: job.attempt,
+            attempts_left: job.attempts_left,
+            capability: job.capability,
+            worker: job.worker,
+            error: job.error,
+            due: timer.map(|timer| rfc3339(timer.due_us)),
+            payload: Excerpt::new(payload, PAYLOAD_CHARS_MAX),
+        }))
+    }
+}
+
+/// Returns the state key of the timer of a job. Without an id, returns the prefix of these keys.
+fn timer_key(name: &str, encoded_id: &[u8]) -> Vec<u8> {
+    let key = [name.as_bytes(), &[0], encoded_id].concat();
+    keys::timer(&TimerEvent::Module(&key).name())
+}
+
+fn decode<'a, T: Deserialize<'a>>(name: &str, json: &'a [u8]) -> Result<T, Fault> {
+    serde_json::from_slice(json)
+        .map_err(|error| Fault::new(format!("cannot read a record of the jobs {name}: {error}")))
+}

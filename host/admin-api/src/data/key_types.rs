@@ -1,0 +1,287 @@
+//! Converts between keys and text, if the module has declared the types of the key. `key_text.rs` guesses them instead.
+//!
+//! A key consists of *parts*: one for a plain key, and several for a tuple. guest-sdk/src/store/key.rs has the encoding.
+//! The text of several parts has commas between them. A part with a comma is then written as a string of JSON.
+
+use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Utc};
+use quorate_protocol::SessionId;
+
+/// Ends a string, or bytes of any length.
+const END: [u8; 2] = [0, 1];
+/// Stands for a zero byte before the [`END`].
+const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
+
+/// The types of the parts of a key.
+#[derive(Debug, Clone)]
+pub struct KeyTypes(Vec<PartType>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PartType {
+    Unsigned {
+        bytes: usize,
+    },
+    Signed {
+        bytes: usize,
+    },
+    Bool,
+    String,
+    Bytes,
+    Array {
+        bytes: usize,
+    },
+    Uuid,
+    /// Microseconds since 1970, as a `u64`.
+    Timestamp,
+    /// Days since the year 1, as an `i32`.
+    Date,
+    /// Seconds since 1970 as an `i64`, and nanoseconds as a `u32`.
+    DateTime,
+}
+
+impl KeyTypes {
+    /// Returns `None` if one of the names is unknown, such as that of an author's own encoding.
+    pub fn new(names: &[String]) -> Option<Self> {
+        let parts: Option<Vec<_>> = names.iter().map(|name| PartType::named(name)).collect();
+        parts.map(Self)
+    }
+
+    /// Decodes a key from the front of `encoded`, and removes its bytes. Returns the text of each part.
+    pub fn decode(&self, encoded: &mut &[u8]) -> Option<Vec<String>> {
+        self.0.iter().map(|part| part.decode(encoded)).collect()
+    }
+
+    /// Returns the text of each part, if `encoded` is exactly one key.
+    pub fn decode_whole(&self, mut encoded: &[u8]) -> Option<Vec<String>> {
+        let parts = self.decode(&mut encoded)?;
+        if encoded.is_empty() { Some(parts) } else { None }
+    }
+
+    /// Encodes a key, or only its first parts.
+    ///
+    /// # Errors
+    /// If the text has too many parts, or a part of another type.
+    pub fn encode(&self, text: &str) -> Result<Vec<u8>, String> {
+        self.encode_parts(&self.split(text)?)
+    }
+
+    /// Returns the bytes with which an encoded key begins if its text begins with `text`.
+    ///
+    /// # Errors
+    /// As [`KeyTypes::encode`], and if the text does not end in a string.
+    pub fn encode_prefix(&self, text: &str) -> Result<Vec<u8>, String> {
+        let texts = self.split(text)?;
+        let last_type = self.0[texts.len() - 1];
+        if last_type != PartType::String {
+            let expected = last_type.expected();
+            return Err(format!("only a string has a prefix, but this is {expected}"));
+        }
+        let mut encoded = self.encode_parts(&texts)?;
+        encoded.truncate(encoded.len() - END.len());
+        Ok(encoded)
+    }
+
+    fn encode_parts(&self, texts: &[String]) -> Result<Vec<u8>, String> {
+        let mut encoded = Vec::new();
+        for (part, text) in self.0.iter().zip(texts) {
+            let Some(bytes) = part.encode(text) else {
+                return Err(format!("expected {}, but found {text:?}", part.expected()));
+            };
+            encoded.extend(bytes);
+        }
+        Ok(encoded)
+    }
+
+    /// Returns the text of at least one part, and of at most as many as the key has.
+    fn split(&self, text: &str) -> Result<Vec<String>, String> {
+        let count = self.0.len();
+        if count == 1 {
+            return Ok(vec![text.to_owned()]);
+        }
+        match split_at_commas(text) {
+            Some(texts) if texts.len() <= count => Ok(texts),
+            _ => Err(format!(
+                "expected up to {count} values with commas between them, but found {text:?}"
+            )),
+        }
+    }
+}
+
+/// Returns `None` if the quotes of a part are wrong.
+fn split_at_commas(mut text: &str) -> Option<Vec<String>> {
+    let mut texts = Vec::new();
+    loop {
+        let end = if text.starts_with('"') {
+            let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+            texts.push(strings.next()?.ok()?);
+            strings.byte_offset()
+        } else {
+            let end = text.find(',').unwrap_or(text.len());
+            texts.push(text[..end].trim().to_owned());
+            end
+        };
+        match &text[end..] {
+            "" => return Some(texts),
+            rest => text = rest.strip_prefix(',')?.trim_start(),
+        }
+    }
+}
+
+impl PartType {
+    fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "u8" => Self::Unsigned { bytes: 1 },
+            "u16" => Self::Unsigned { bytes: 2 },
+            "u32" => Self::Unsigned { bytes: 4 },
+            "u64" => Self::Unsigned { bytes: 8 },
+            "u128" => Self::Unsigned { bytes: 16 },
+            "i8" => Self::Signed { bytes: 1 },
+            "i16" => Self::Signed { bytes: 2 },
+            "i32" => Self::Signed { bytes: 4 },
+            "i64" => Self::Signed { bytes: 8 },
+            "i128" => Self::Signed { bytes: 16 },
+            "bool" => Self::Bool,
+            "string" => Self::String,
+            "bytes" => Self::Bytes,
+            "uuid" => Self::Uuid,
+            "timestamp" => Self::Timestamp,
+            "date" => Self::Date,
+            "date-time" => Self::DateTime,
+            _ => Self::Array { bytes: name.strip_prefix("array-")?.parse().ok()? },
+        })
+    }
+
+    /// Describes the type in an error.
+    fn expected(self) -> String {
+        match self {
+            Self::Unsigned { bytes } => format!("an unsigned integer of {} bits", 8 * bytes),
+            Self::Signed { bytes } => format!("an integer of {} bits", 8 * bytes),
+            Self::Bool => "true or false".to_owned(),
+            Self::String => "a string".to_owned(),
+            Self::Bytes => "bytes such as 0x00ff".to_owned(),
+            Self::Array { bytes } => format!("0x and {} hexadecimal digits", 2 * bytes),
+            Self::Uuid => "a UUID".to_owned(),
+            Self::Timestamp | Self::DateTime => "a time such as 2020-01-02T03:04:05Z".to_owned(),
+            Self::Date => "a date such as 2020-01-02".to_owned(),
+        }
+    }
+
+    fn decode(self, encoded: &mut &[u8]) -> Option<String> {
+        Some(match self {
+            Self::Unsigned { bytes } => take_unsigned(encoded, bytes)?.to_string(),
+            Self::Signed { bytes } => take_signed(encoded, bytes)?.to_string(),
+            Self::Bool => (take_unsigned(encoded, 1)? != 0).to_string(),
+            Self::String => String::from_utf8(take_escaped(encoded)?).ok()?,
+            Self::Bytes => format!("0x{}", hex::encode(take_escaped(encoded)?)),
+            Self::Array { bytes } => format!("0x{}", hex::encode(take(encoded, bytes)?)),
+            // A session id is displayed as a UUID.
+            Self::Uuid => SessionId(take(encoded, 16)?.try_into().ok()?).to_string(),
+            Self::Timestamp => {
+                let micros = take_unsigned(encoded, 8)?;
+                match i64::try_from(micros).ok().and_then(DateTime::from_timestamp_micros) {
+                    Some(time) => show_time(time),
+                    // The time is beyond the calendar. Modules use such a time for "never".
+                    None => micros.to_string(),
+                }
+            }
+            Self::Date => {
+                let days = take_signed(encoded, 4)?.try_into().ok()?;
+                NaiveDate::from_num_days_from_ce_opt(days)?.to_string()
+            }
+            Self::DateTime => {
+                let seconds = take_signed(encoded, 8)?.try_into().ok()?;
+                let nanos = take_unsigned(encoded, 4)?.try_into().ok()?;
+                show_time(DateTime::from_timestamp(seconds, nanos)?)
+            }
+        })
+    }
+
+    fn encode(self, text: &str) -> Option<Vec<u8>> {
+        match self {
+            Self::Unsigned { bytes } => encode_unsigned(text.parse().ok()?, bytes),
+            Self::Signed { bytes } => encode_signed(text.parse().ok()?, bytes),
+            Self::Bool => Some(vec![u8::from(text.parse::<bool>().ok()?)]),
+            Self::String => Some(escaped(text.as_bytes())),
+            Self::Bytes => Some(escaped(&parse_hex(text)?)),
+            Self::Array { bytes } => parse_hex(text).filter(|array| array.len() == bytes),
+            Self::Uuid => text.parse().ok().map(|SessionId(id)| id.to_vec()),
+            Self::Timestamp => encode_unsigned(parse_micros(text)?.into(), 8),
+            Self::Date => {
+                let date: NaiveDate = text.parse().ok()?;
+                encode_signed(date.num_days_from_ce().into(), 4)
+            }
+            Self::DateTime => {
+                let time = DateTime::parse_from_rfc3339(text).ok()?;
+                let seconds = encode_signed(time.timestamp().into(), 8)?;
+                let nanos = encode_unsigned(time.timestamp_subsec_nanos().into(), 4)?;
+                Some([seconds, nanos].concat())
+            }
+        }
+    }
+}
+
+fn take<'a>(encoded: &mut &'a [u8], bytes: usize) -> Option<&'a [u8]> {
+    let (taken, rest) = encoded.split_at_checked(bytes)?;
+    *encoded = rest;
+    Some(taken)
+}
+
+fn take_unsigned(encoded: &mut &[u8], bytes: usize) -> Option<u128> {
+    Some(take(encoded, bytes)?.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
+}
+
+fn take_signed(encoded: &mut &[u8], bytes: usize) -> Option<i128> {
+    Some(take_unsigned(encoded, bytes)?.wrapping_sub(sign_offset(bytes)).cast_signed())
+}
+
+/// Returns `None` if the number does not fit.
+fn encode_unsigned(number: u128, bytes: usize) -> Option<Vec<u8>> {
+    let all_bytes = number.to_be_bytes();
+    let (high, low) = all_bytes.split_at(all_bytes.len() - bytes);
+    if high.iter().all(|byte| *byte == 0) { Some(low.to_vec()) } else { None }
+}
+
+fn encode_signed(number: i128, bytes: usize) -> Option<Vec<u8>> {
+    encode_unsigned(number.cast_unsigned().wrapping_add(sign_offset(bytes)), bytes)
+}
+
+/// Returns the number that the encoding adds to a signed integer, so that negative ones come first.
+fn sign_offset(bytes: usize) -> u128 {
+    1 << (8 * bytes - 1)
+}
+
+fn escaped(bytes: &[u8]) -> Vec<u8> {
+    let between_zeros: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
+    [between_zeros.join(&ESCAPED_ZERO[..]), END.to_vec()].concat()
+}
+
+fn take_escaped(encoded: &mut &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    loop {
+        let next_two: [u8; 2] = *encoded.first_chunk()?;
+        let length = if next_two[0] == 0 { 2 } else { 1 };
+        take(encoded, length)?;
+        match next_two {
+            END => return Some(bytes),
+            ESCAPED_ZERO => bytes.push(0),
+            [0, _] => return None,
+            [byte, _] => bytes.push(byte),
+        }
+    }
+}
+
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    hex::decode(text.strip_prefix("0x")?).ok()
+}
+
+fn show_time(time: DateTime<Utc>) -> String {
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
+}
+
+/// Parses a time, or a number of microseconds since 1970. Refuses a time with a fraction of a microsecond.
+fn parse_micros(text: &str) -> Option<u64> {
+    let Ok(time) = DateTime::parse_from_rfc3339(text) else { return text.parse().ok() };
+    if !time.timestamp_subsec_nanos().is_multiple_of(1000) {
+        return None;
+    }
+    time.timestamp_micros().try_into().ok()
+}

@@ -1,0 +1,134 @@
+//! Reads a range of the replicated state in pages of limited work, however large the range is.
+//!
+//! A page ends with a *cursor*, which is its last key in hexadecimal. The next page begins after this key.
+
+use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
+
+use super::ReadError;
+use super::reading::effort;
+use crate::PAGE_ENTRIES_MAX;
+
+const DEFAULT_LIMIT: usize = 100;
+/// A page ends after this much [`effort`], even if it is not full.
+const PAGE_EFFORT_MAX: u64 = 10_000;
+/// Counting ends after this much [`effort`].
+pub(super) const COUNT_EFFORT_MAX: u64 = 1000;
+
+/// The keys from `start` up to, but without, `end`.
+#[derive(Debug)]
+pub(super) struct Span {
+    pub(super) start: Vec<u8>,
+    pub(super) end: Vec<u8>,
+}
+
+pub(super) struct PageRequest<'a> {
+    /// The cursor of the previous page.
+    pub(super) after: Option<&'a str>,
+    pub(super) limit: Option<usize>,
+    pub(super) order: Order,
+}
+
+pub(super) struct Page<T> {
+    pub(super) items: Vec<T>,
+    /// The cursor, if the span has more keys.
+    pub(super) next: Option<String>,
+}
+
+pub(super) struct KeyCount {
+    pub(super) keys: u64,
+    /// True if there are more keys than were counted.
+    pub(super) more: bool,
+}
+
+struct Found {
+    key: Vec<u8>,
+    value: Value,
+}
+
+/// Returns the smallest key that is larger than all keys with this prefix. No state key begins with the byte 0xff, so
+/// there is one.
+pub(super) fn past(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while end.last() == Some(&u8::MAX) {
+        end.pop();
+    }
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end
+}
+
+impl Span {
+    pub(super) fn with_prefix(prefix: Vec<u8>) -> Self {
+        Self { end: past(&prefix), start: prefix }
+    }
+
+    pub(super) fn count(&self, state: &dyn StateView) -> Result<KeyCount, Fault> {
+        let mut count = KeyCount { keys: 0, more: false };
+        let mut spent = 0;
+        state.scan(&self.start, Some(&self.end), Order::Ascending, &mut |_, value| {
+            if spent >= COUNT_EFFORT_MAX {
+                count.more = true;
+                return Visit::Stop;
+            }
+            count.keys += 1;
+            spent += effort(value);
+            Visit::More
+        })?;
+        Ok(count)
+    }
+
+    /// Returns the next page. `items_of` gets each key with its value, and returns the items for it, if any. The items
+    /// of one key stay together, so a page can exceed its limit.
+    pub(super) fn page<T, Items: IntoIterator<Item = T>>(
+        mut self,
+        state: &dyn StateView,
+        request: &PageRequest<'_>,
+        mut items_of: impl FnMut(&[u8], &[u8]) -> Result<Items, Fault>,
+    ) -> Result<Page<T>, ReadError> {
+        let limit = request.limit.unwrap_or(DEFAULT_LIMIT);
+        if !(1..=PAGE_ENTRIES_MAX).contains(&limit) {
+            let text = format!("limit must be between 1 and {PAGE_ENTRIES_MAX}");
+            return Err(ReadError::Invalid(text));
+        }
+        if let Some(cursor) = request.after {
+            let invalid = |_| ReadError::Invalid("after must be the next of a page".to_owned());
+            self.skip_through(&hex::decode(cursor).map_err(invalid)?, request.order);
+        }
+
+        let mut items = Vec::new();
+        let mut spent = 0;
+        let mut last_key = Vec::new();
+        // Each key has a scan of its own, because `items_of` may read the state too.
+        while let Some(Found { key, value }) = self.first(state, request.order)? {
+            if items.len() >= limit || spent >= PAGE_EFFORT_MAX {
+                return Ok(Page { items, next: Some(hex::encode(last_key)) });
+            }
+            items.extend(items_of(&key, &value)?);
+            spent += effort(&value);
+            self.skip_through(&key, request.order);
+            last_key = key;
+        }
+        Ok(Page { items, next: None })
+    }
+
+    fn first(&self, state: &dyn StateView, order: Order) -> Result<Option<Found>, Fault> {
+        let mut found = None;
+        if self.start < self.end {
+            state.scan(&self.start, Some(&self.end), order, &mut |key, value| {
+                found = Some(Found { key: key.to_vec(), value: value.clone() });
+                Visit::Stop
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// Removes `key` from the span, and all keys that come before it in this order. The span never grows.
+    fn skip_through(&mut self, key: &[u8], order: Order) {
+        match order {
+            Order::Ascending if *key >= *self.start => self.start = key_after(key),
+            Order::Descending if *key < *self.end => self.end = key.to_vec(),
+            Order::Ascending | Order::Descending => {}
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Corrections: an operator changes one row of the module's data, or has a failed job tried again
+//! (docs/internals/module-abi.md, "Corrections").
+//!
+//! Only the module knows the types and indexes of its data, so its library checks and writes the row. This file has the
+//! input of that call. `core` passes the input on like the payload of a command.
+
+/// The response with which a module confirms a correction. A module that does not know corrections responds with
+/// nothing, as for any unknown call.
+pub const CONFIRMATION: &[u8] = b"corrected";
+/// Tells people why a module has not confirmed a correction.
+pub const UNSUPPORTED: &str =
+    "the module does not know corrections: run `quorate module update-sdk`, and deploy a new build";
+/// Code of the application error for a row or job that is not as the operator has seen it.
+pub const VALUE_CHANGED: u32 = 0xffff_0015;
+/// Stands for the [types](KeyMeaning::types) of a key that the operator has given as bytes.
+pub const ANY_TYPES: &str = "any";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Action {
+    /// Creates or replaces a row.
+    Set = 1,
+    /// Changes some fields of a row.
+    Patch = 2,
+    Delete = 3,
+    /// Gives a failed job one more attempt.
+    Retry = 4,
+}
+
+impl Action {
+    const ALL: [Self; 4] = [Self::Set, Self::Patch, Self::Delete, Self::Retry];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Set => "set",
+            Self::Patch => "patch",
+            Self::Delete => "delete",
+            Self::Retry => "retry",
+        }
+    }
+}
+
+/// A key that the operator's text can mean. For example, `17` can be a string or an integer of any width.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyMeaning {
+    /// The types of the fields, such as `string,u32`. They decide the key of a new row, because the bytes of one type
+    /// can also be decoded as another type.
+    pub types: String,
+    /// The encoded key, without the name of the collection.
+    pub bytes: Vec<u8>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Correction {
+    pub action: Action,
+    pub collection: String,
+    /// The key as the operator has written it, or the id of a job. Empty for an item.
+    pub key: String,
+    /// The JSON of the new row, or of the changed fields. Empty for the other actions.
+    pub value: String,
+    /// The stored value that the operator has seen. `None` if there was no row.
+    pub seen: Option<Vec<u8>>,
+    /// The partition key of a new row, which shows that the row belongs to this partition.
+    pub partition_key: Option<String>,
+    /// The keys that `key` can mean, the most likely one first.
+    pub meanings: Vec<KeyMeaning>,
+}
+
+impl Correction {
+    /// Returns the payload of an [`OperatorCommand`](crate::entry::Operation::OperatorCommand).
+    pub fn to_payload(&self) -> Vec<u8> {
+        let mut payload = vec![self.action as u8];
+        write_field(&mut payload, self.collection.as_bytes());
+        write_field(&mut payload, self.key.as_bytes());
+        write_field(&mut payload, self.value.as_bytes());
+        write_optional_field(&mut payload, self.seen.as_deref());
+        write_optional_field(&mut payload, self.partition_key.as_deref().map(str::as_bytes));
+        payload.extend_from_slice(&(self.meanings.len() as u32).to_le_bytes());
+        for meaning in &self.meanings {
+            write_field(&mut payload, meaning.types.as_bytes());
+            write_field(&mut payload, &meaning.bytes);
+        }
+        payload
+    }
+}
+
+fn write_field(payload: &mut Vec<u8>, field: &[u8]) {
+    payload.extend_from_slice(&(field.len() as u32).to_le_bytes());
+    payload.extend_from_slice(field);
+}
+
+fn write_optional_field(payload: &mut Vec<u8>, field: Option<&[u8]>) {
+    payload.push(u8::from(field.is_some()));
+    if let Some(field) = field {
+        write_field(payload, field);
+    }
+}
+
+/// Describes a payload for people, as in `patch visits 17 {"room":"R2"}`. Returns `None` if it is not a correction.
+pub fn describe(payload: &[u8]) -> Option<String> {
+    let (code, mut rest) = payload.split_first()?;
+    let action = Action::ALL.into_iter().find(|action| *action as u8 == *code)?;
+    let collection = take_text(&mut rest)?;
+    let key = take_text(&mut rest)?;
+    let value = take_text(&mut rest)?;
+    let mut words = vec![action.name(), collection, key, value];
+    words.retain(|word| !word.is_empty());
+    Some(words.join(" "))
+}
+
+fn take_text<'a>(payload: &mut &'a [u8]) -> Option<&'a str> {
+    let (length, rest) = payload.split_first_chunk()?;
+    let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *payload = rest;
+    str::from_utf8(text).ok()
+}
+
+/// Hashes an idempotency key that an operator has chosen. No other operator, client or user gets the same hash.
+pub fn idempotency_key(key: &str, operator: &str) -> [u8; 16] {
+    let mut hasher = blake3::Hasher::new_derive_key("quorate idempotency key of an operator");
+    hasher.update(blake3::hash(key.as_bytes()).as_bytes());
+    hasher.update(operator.as_bytes());
+    let mut hash = [0; 16];
+    hasher.finalize_xof().fill(&mut hash);
+    hash
+}

@@ -1,0 +1,78 @@
+//! `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/jobs` and `/v1/data/timers`: show the data of the module by the
+//! collections that it declares.
+
+use axum::Json;
+use quorate_admin_api::data::{Application, ReadError};
+use quorate_admin_api::{
+    Catalog, DataAt, ErrorCode, JobPage, JobSelection, RowPage, RowSelection, TimerPage,
+    TimerSelection,
+};
+use quorate_core::query;
+
+use super::error::{HttpError, Reply};
+use super::request::{Freshness, Params};
+use super::state::{Admin, AdminState};
+
+pub(super) async fn catalog(
+    admin: Admin,
+    Params(Freshness { stale }): Params<Freshness>,
+) -> Reply<DataAt<Catalog>> {
+    read(&admin, stale, |application| Ok(application.catalog()?)).await
+}
+
+pub(super) async fn rows(
+    admin: Admin,
+    Params(selection): Params<RowSelection>,
+) -> Reply<DataAt<RowPage>> {
+    read(&admin, selection.stale, move |application| application.rows(&selection)).await
+}
+
+pub(super) async fn jobs(
+    admin: Admin,
+    Params(selection): Params<JobSelection>,
+) -> Reply<DataAt<JobPage>> {
+    read(&admin, selection.stale, move |application| application.jobs(&selection)).await
+}
+
+pub(super) async fn timers(
+    admin: Admin,
+    Params(selection): Params<TimerSelection>,
+) -> Reply<DataAt<TimerPage>> {
+    let module_log = admin.module_log.clone();
+    read(&admin, selection.stale, move |application| {
+        application.timers(&selection, |key| module_log.failure_of_timer(key))
+    })
+    .await
+}
+
+/// Runs `read` on a blocking thread. Unless `stale` is set, first waits until the data of this node is current.
+async fn read<T: Send + 'static>(
+    admin: &AdminState,
+    stale: bool,
+    read: impl FnOnce(&Application) -> Result<T, ReadError> + Send + 'static,
+) -> Reply<DataAt<T>> {
+    let group = admin.current_group(stale).await?;
+    let view = group.state().view();
+    let index = view.applied_index();
+    let manager = group.modules().clone();
+    let work = move || -> Result<T, ReadError> {
+        let state = query::visible_state(view)?;
+        let declared = manager.declared_collections(&*state)?;
+        read(&Application { state, declared })
+    };
+    let data = admin.driver.blocking(work).await?;
+    Ok(Json(DataAt { node_id: Some(admin.node), index, stale, data }))
+}
+
+impl From<ReadError> for HttpError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Invalid(problem) => Self::invalid(problem),
+            ReadError::FirstLevel => {
+                let message = "the cluster still stores its timers as release 0.1.0 does";
+                Self::conflict(ErrorCode::NodeTooOld, message).hint("upgrade all nodes")
+            }
+            ReadError::Fault(fault) => fault.into(),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Asks the active module which collections, indexes and timers it declares, so that the admin API can show them.
+//!
+//! The module answers with the same description as for the check before a deployment
+//! (docs/internals/module-abi.md, "Stored types").
+
+use quorate_core::module::Modules;
+use quorate_core::query;
+use quorate_core::state::{Fault, StateView};
+use serde::{Deserialize, Serialize};
+
+use crate::description::{Collection, Member, Type};
+use crate::version::Version;
+
+/// A collection, an index, or a kind of timers.
+#[derive(Debug, Clone, Default)]
+pub struct Declared {
+    pub name: String,
+    /// For example `map`, `jobs`, `index` or `timers`.
+    pub kind: String,
+    /// The bytes between the name and the key of a row. Stored keys without them are bookkeeping of the library.
+    pub row_marker: Vec<u8>,
+    /// The types of the parts of a key, or of an index's field. `None` if the library is that of release 0.1.3.
+    pub key: Option<Vec<String>>,
+    /// The encoding of the values, such as `json`.
+    pub codec: String,
+    /// The version in which rows are written.
+    pub version: u32,
+    /// True if operators may correct the rows.
+    pub is_editable: bool,
+    /// Empty unless the values are objects in JSON.
+    pub columns: Vec<Column>,
+    /// Only an index has this.
+    pub index: Option<IndexOptions>,
+}
+
+/// A field of the rows of a collection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Column {
+    /// The name and its aliases, in any order.
+    pub names: Vec<String>,
+    /// A short text for people, such as `optional string`.
+    #[serde(rename = "type")]
+    pub type_name: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct IndexOptions {
+    /// The table whose rows the index finds.
+    pub table: String,
+    pub unique: bool,
+    /// A staged index is filled in the background, so it may lack rows.
+    pub staged: bool,
+}
+
+/// Returns the declarations of the active module. Returns `None` if there is no module, or if it describes nothing.
+/// Blocks.
+pub fn collections(
+    state: &dyn StateView,
+    modules: &dyn Modules,
+) -> Result<Option<Vec<Declared>>, Fault> {
+    let Some(active) = query::active_module(state)? else { return Ok(None) };
+    if !modules.is_loaded(active.hash) {
+        query::load_module(state, modules, active.hash)?;
+    }
+    let module = Version::new(modules, active.hash, &query::limits(state)?.module)?;
+    if !module.is_described {
+        return Ok(None);
+    }
+    Ok(Some(module.description.collections.iter().map(declared).collect()))
+}
+
+fn declared(collection: &Collection) -> Declared {
+    let columns = match &collection.value {
+        Type::Fields(fields) if collection.is_json() => fields.iter().map(column).collect(),
+        _ => Vec::new(),
+    };
+    Declared {
+        name: collection.name.clone(),
+        kind: collection.kind.clone(),
+        row_marker: collection.rows.clone(),
+        key: collection.key.clone(),
+        codec: collection.codec.clone(),
+        version: collection.version(),
+        is_editable: collection.edits,
+        columns,
+        index: collection.index.clone(),
+    }
+}
+
+fn column(field: &Member) -> Column {
+    Column { names: field.names.clone(), type_name: type_name(&field.value_type) }
+}
+
+fn type_name(value_type: &Type) -> String {
+    match value_type {
+        Type::Scalar(name) => name.clone(),
+        Type::Optional(inner) => optional(&type_name(inner)),
+        Type::List(item) => format!("list of {}", type_name(item)),
+        Type::Map(..) => "map".to_owned(),
+        Type::Tuple(_) => "tuple".to_owned(),
+        Type::Fields(_) => "object".to_owned(),
+        Type::Variants(_) => "enum".to_owned(),
+        // The library for TypeScript describes an optional value as a union with `null`.
+        Type::Union(types) => match &types[..] {
+            [inner, null] | [null, inner] if null.is("null") => optional(&type_name(inner)),
+            _ => "union".to_owned(),
+        },
+    }
+}
+
+/// A type that has both `undefined` and `null` is optional twice, but its name says so once.
+fn optional(name: &str) -> String {
+    format!("optional {}", name.trim_start_matches("optional "))
+}

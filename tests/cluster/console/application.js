@@ -1,0 +1,246 @@
+// The scenario `application` of browser.js: it uses the pages Data and Jobs with the module in clinic.ts.
+// The cluster is secure, and the console has the identity `admin` and the archive of a running backup.
+
+const assert = require("node:assert");
+const { MARKUP, UNTIL_COMPILED, helpers, onCluster, picture, setting } = require("./steps.js");
+
+const U64_MAX = "18446744073709551615";
+
+/** Returns the helpers of steps.js, and some for the page Data. */
+function dataHelpers(page) {
+  const general = helpers(page);
+  const index = page.getByRole("combobox", { name: "Index" });
+  const keys = page.locator("tbody .link");
+  return {
+    ...general,
+    // The drawer of a row, or a form above it.
+    named: (name) => page.getByRole("dialog", { name, exact: true }),
+    alert: (text) => page.getByRole("alert").filter({ hasText: text }).waitFor(),
+    openCollection: (name) => page.getByRole("button", { name: new RegExp(`^${name} \\d`) }).click(),
+    async chooseIndex(name) {
+      await index.selectOption(await index.getByRole("option", { name }).getAttribute("value"));
+    },
+    async search(value) {
+      await page.getByRole("searchbox", { name: "Value", exact: true }).fill(value);
+      await general.press("Search");
+    },
+    // Waits until the table has exactly the rows with these keys.
+    async seeKeys(...wanted) {
+      await page.locator("tbody").filter({ hasNot: keys.nth(wanted.length) }).waitFor();
+      for (const [position, key] of wanted.entries()) {
+        await keys.nth(position).getByText(key, { exact: true }).waitFor();
+      }
+    },
+  };
+}
+
+/** The page opens on a table, which has columns and pages, and is read through its indexes. */
+async function readRows(page) {
+  const { open, press, row, see, chooseIndex, search, seeKeys } = dataHelpers(page);
+  await open("Data");
+  await row(MARKUP).filter({ hasText: U64_MAX }).waitFor();
+  await page.getByRole("heading", { name: "visits", exact: true }).waitFor();
+  for (const name of ["patient", "doctor", "code", "cents", "time", "remark"]) {
+    await page.getByRole("columnheader", { name: new RegExp(`^${name}`) }).waitFor();
+  }
+  assert.doesNotMatch(await page.getByRole("group", { name: "Collections" }).textContent(), /by-doctor|reminders/);
+  await picture(page, "table");
+  await press("Next page");
+  await row("V-60").waitFor();
+  await press("Previous page");
+  await row(MARKUP).waitFor();
+
+  await page.getByRole("combobox", { name: "Condition" }).selectOption("is between");
+  await page.getByRole("searchbox", { name: "Last value" }).fill("12");
+  await search("10");
+  await seeKeys("10", "11", "12");
+  await page.getByRole("combobox", { name: "Order" }).selectOption("descending");
+  await seeKeys("12", "11", "10");
+  await page.getByRole("combobox", { name: "Order" }).selectOption("ascending");
+
+  await chooseIndex("by-doctor");
+  await search("9");
+  await seeKeys("1");
+  await search("nine");
+  await page.getByRole("alert").waitFor();
+  await chooseIndex("by-word");
+  await search("mul");
+  await seeKeys(...Array.from({ length: 12 }, (_, number) => String(5 * number + 5)));
+  await picture(page, "index");
+  await search("a&b #");
+  await see("No row matches.");
+  await chooseIndex("Key");
+}
+
+/** An operator changes a field. Wrong values are refused, and another change of the row is not overwritten. */
+async function patchRow(page) {
+  const { press, row, see, named, alert } = dataHelpers(page);
+  const drawer = named("visits 1");
+  const form = named("Edit visits 1");
+  const field = (name) => form.getByRole("textbox", { name: new RegExp(`^${name} `) });
+  await press("1", row(MARKUP));
+  await press("Edit", drawer);
+
+  await field("doctor").fill("seven");
+  await press("Save", form);
+  await alert("The field doctor is not JSON.");
+  await field("doctor").fill('"seven"');
+  await press("Save", form);
+  await form.getByRole("alert").filter({ hasText: "doctor", hasNotText: "is not JSON" }).waitFor();
+  await field("doctor").fill("9");
+
+  // The code is unique.
+  await field("code").fill('"V-2"');
+  await press("Save", form);
+  await form.getByRole("alert").filter({ hasText: "by-code" }).waitFor();
+  await field("code").fill('"first"');
+
+  // Checks of the cluster's health leave the input and the focus alone.
+  await field("cents").fill(U64_MAX.slice(0, -1));
+  for (let checks = 0; checks < 2; checks += 1) await page.waitForResponse(/\/status$/);
+  await page.keyboard.type("4");
+  assert.equal(await field("cents").inputValue(), "18446744073709551614");
+
+  await onCluster("quorate", "call", "reassign", "visit=1", "doctor=8");
+  await press("Save", form);
+  await alert("The row has changed after you opened it");
+  assert.deepEqual(await form.locator("del, ins").allTextContents(), ["9", "8"]);
+  await picture(page, "conflict");
+  await press("Continue with the new row", form);
+  await press("Save", form);
+  await see("visits 1 was changed");
+  await drawer.locator(".record").filter({ hasText: /doctor\D*\d*8code.*18446744073709551614/ }).waitFor();
+}
+
+/** The history of the row names the operator. */
+async function readHistory(page) {
+  const { press, named } = dataHelpers(page);
+  const drawer = named("visits 1");
+  const correction = drawer.getByRole("listitem").filter({ hasText: /correction.*by admin/ });
+  // The backup may not have copied the correction yet.
+  for (let searches = 0; (await correction.count()) === 0; searches += 1) {
+    assert.ok(searches < 100, "the history lacks the correction");
+    const answered = page.waitForResponse(/\/history\?/, UNTIL_COMPILED);
+    await press("Show the history", drawer);
+    await answered;
+    await drawer.getByText(/^Searched from|nothing of this time/).waitFor();
+  }
+  assert.deepEqual(await correction.locator("del, ins").allTextContents(), [U64_MAX, "18446744073709551614"]);
+  await drawer.getByRole("listitem").filter({ hasText: "Created" }).filter({ hasText: MARKUP }).waitFor();
+  await picture(page, "row");
+  await press("Close", drawer);
+}
+
+/** An operator adds a row, replaces it, and deletes it after a question. The author can forbid all this. */
+async function setAndDeleteRows(page) {
+  const { press, row, see, named, openCollection } = dataHelpers(page);
+  await openCollection("notes");
+  await press("Add a row");
+  await page.getByLabel("Key", { exact: true }).fill("door");
+  await page.getByLabel("JSON").fill('"is open"');
+
+  // The answer to the first attempt gets lost. The second attempt must not find that the row exists.
+  const loseAnswer = async (route) => {
+    await route.fetch();
+    await route.abort();
+  };
+  await page.route("**/correction", loseAnswer, { times: 1 });
+  await press("Add");
+  await see("It may have been applied.");
+  await press("Add");
+  await press("door", row("is open"));
+
+  await press("Edit", named("notes door"));
+  await page.getByLabel("JSON").fill('"is shut"');
+  await press("Save");
+  await row("is shut").waitFor();
+  await press("Close", named("notes door"));
+
+  await press(MARKUP);
+  const question = named(`Delete notes ${MARKUP}?`);
+  await press("Delete");
+  await picture(page, "delete");
+  await press("Cancel", question);
+  await press("Delete");
+  await press("Delete the row", question);
+  await see("This row does not exist any more.");
+  await row(MARKUP).waitFor({ state: "detached" });
+  await press("Close");
+
+  await openCollection("greeting");
+  await press("Open", row("Welcome"));
+  await press("Edit");
+  await page.getByLabel("JSON").fill('"Hello"');
+  await press("Save");
+  await row("Hello").waitFor();
+  await press("Close");
+
+  await openCollection("receipts");
+  await see("1 row · read-only");
+  await press("1", row("250"));
+  await named("receipts 1").locator(".record").waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Add a row|Edit|Replace|Delete)$/ }).count(), 0);
+  await press("Close");
+
+  // The address remembers the collection.
+  await page.reload();
+  await page.getByRole("heading", { name: "receipts" }).waitFor();
+}
+
+/** The page "Jobs" shows what waits, what runs and what has failed, and tries a failed job again. */
+async function useJobs(page) {
+  const { open, press, row, see, dialog } = helpers(page);
+  const rowIn = (name) => page.getByRole("region", { name, exact: true }).getByRole("row");
+  // The page reads only on request.
+  const refreshUntil = async (locator) => {
+    for (let refreshes = 0; ; refreshes += 1) {
+      await press("Refresh");
+      await page.locator("button[aria-busy]").waitFor({ state: "detached" });
+      if ((await locator.count()) > 0) return;
+      assert.ok(refreshes < 200, `the page never shows ${locator}`);
+      await page.waitForTimeout(200);
+    }
+  };
+  await open("Jobs");
+  await refreshUntil(page.getByRole("button", { name: "Failed in reminders: 1" }));
+  await refreshUntil(rowIn("Failing timers and schedules").filter({ hasText: `cannot ring ${MARKUP}` }));
+  await rowIn("Schedules").filter({ hasText: /new-year0 0 1 1 \*/ }).waitFor();
+  await rowIn("Timers").filter({ hasText: "follow-ups" }).filter({ hasText: MARKUP }).waitFor();
+
+  await row(/^invoices.*no worker/).waitFor();
+  await press("Waiting in invoices: 1");
+  await rowIn("Jobs").filter({ hasText: '{"visit":1}' }).waitFor();
+  await refreshUntil(page.getByRole("button", { name: "Running in reminders: 1" }));
+  await press("Running in reminders: 1");
+  await rowIn("Jobs").filter({ hasText: "slow" }).waitFor();
+
+  await press("Failed");
+  const failed = rowIn("Jobs").filter({ hasText: MARKUP });
+  await failed.filter({ hasText: /exit code 11Try again/ }).waitFor();
+  await picture(page, "jobs");
+  await press("Try again", failed);
+  await picture(page, "try-again");
+  await press("Try again", dialog);
+  await see("of reminders gets another attempt");
+  // The second attempt fails, too.
+  await refreshUntil(failed.filter({ hasText: /exit code 12Try again/ }));
+}
+
+/** A viewer gets an explanation instead of the data, and no button that changes anything. */
+async function useAsViewer(page) {
+  const { open, see } = helpers(page);
+  await page.goto(setting.viewerAddress);
+  for (const name of ["Data", "Jobs"]) {
+    await open(name);
+    await page.getByRole("heading", { name, exact: true }).waitFor();
+    await see("Your identity cannot open this page");
+    assert.deepEqual(await page.locator("main button").allTextContents(), ["Refresh"]);
+  }
+}
+
+async function application(page) {
+  await onCluster("quorate", "call", "fill", `markup=${MARKUP}`);
+  for (const use of [readRows, patchRow, readHistory, setAndDeleteRows, useJobs, useAsViewer]) await use(page);
+}
+
+module.exports = { application };

@@ -1,0 +1,69 @@
+// The module for the scenario `application` of the console's test. It has something for each part of the pages Data and
+// Jobs. The command `fill` stores all data.
+
+import { command, defineModule, item, jobs, map, Refusal, schedule, sequence, t, table, timers, words } from "quorate";
+
+const HOUR = 3_600_000;
+const PATIENTS = ["Ann Müller", "Ben Okafor", "Chloé Martin", "Dev Patel", "Eva Lindqvist"];
+
+const Visit = t.object({
+  patient: t.string(),
+  doctor: t.uint(),
+  code: t.string(),
+  cents: t.u64(),
+  time: t.timestamp(),
+  remark: t.string().optional(),
+});
+const visits = table("visits", sequence("a-sequence"), Visit)
+  .index("byDoctor", t.uint(), (visit) => visit.doctor)
+  .index("byCode", t.string(), (visit) => visit.code, { unique: true })
+  .indexEach("byWord", t.string(), (visit) => words(visit.patient));
+const notes = map("notes", t.string(), t.string());
+const receipts = map("receipts", t.uint(), t.object({ cents: t.uint() }), { edits: false });
+const greeting = item("greeting", t.string());
+
+/** The test's worker fails each of these jobs, except that it never ends one with the payload `slow`. */
+export const reminders = jobs("reminders", t.string(), { attempts: 1 });
+/** These jobs have no worker. */
+export const invoices = jobs("invoices", t.object({ visit: t.uint() }));
+
+const followUps = timers("follow-ups", t.string(), () => {});
+const alarms = timers("alarms", t.string(), (_cx, text) => {
+  throw new Refusal(1, `cannot ring ${text}`);
+});
+schedule("new-year", "0 0 1 1 *", (cx) => greeting.set(cx, "Happy new year"));
+
+const fill = command({
+  args: { markup: t.string() },
+  handler(cx, { markup }) {
+    // The first visit has the largest amount that its type allows.
+    const first = { patient: markup, doctor: 9, code: "first", cents: 2n ** 64n - 1n, time: cx.time };
+    visits.insert(cx, () => first);
+    for (let number = 2; number <= 60; number++) {
+      visits.insert(cx, () => ({
+        patient: PATIENTS[number % PATIENTS.length] ?? "",
+        doctor: number % 3,
+        code: `V-${number}`,
+        cents: BigInt(100 * number),
+        time: cx.time + number * HOUR,
+      }));
+    }
+    notes.set(cx, markup, markup);
+    receipts.set(cx, 1, { cents: 250 });
+    greeting.set(cx, "Welcome");
+    reminders.submit(cx, markup);
+    reminders.submit(cx, "slow");
+    invoices.submit(cx, { visit: 1 });
+    followUps.set(cx, markup, cx.time + 24 * HOUR);
+    alarms.set(cx, markup, cx.time);
+  },
+});
+
+const reassign = command({
+  args: { visit: t.uint(), doctor: t.uint() },
+  handler(cx, { visit, doctor }) {
+    visits.patch(cx, visit, { doctor });
+  },
+});
+
+export default defineModule({ commands: { fill, reassign } });

@@ -1,0 +1,191 @@
+//! Asks a library for random counts, sums and searches, and compares its answers with a scan of the model's rows.
+//!
+//! The *totals* of an index are the number of its entries and the sum of their amounts. A row has one entry for each
+//! of its distinct fields. A search returns a row only once, at its smallest matching field.
+
+use std::collections::BTreeSet;
+use std::ops::{Bound, RangeBounds as _};
+
+use quorate_guest::Page;
+use serde_json::{Value, json};
+
+use super::actions::{Draw, Row};
+use super::coverage::{Coverage, Event};
+use super::model::Model;
+use super::variants::{Indexes, Library, Rows};
+
+/// The beginnings of words that are searched. Some are whole words, and some match no word.
+const PREFIXES: [&str; 9] = ["", "m", "mu", "mul", "mull", "muller", "mullers", "weiss", "n"];
+
+/// The queries for one state of the model.
+pub(super) struct Questions<'a, 'l> {
+    pub(super) model: &'a Model,
+    pub(super) libraries: &'a mut [&'l mut dyn Library],
+    pub(super) coverage: &'a mut Coverage,
+}
+
+impl Questions<'_, '_> {
+    /// Asks each kind of question that the active variant can answer.
+    pub(super) fn ask(&mut self, draw: &mut Draw) {
+        let indexes = self.model.active.indexes;
+        if indexes != Indexes::Staged {
+            self.ask_for_owner(draw.owner());
+        }
+        if indexes != Indexes::Readable {
+            return;
+        }
+        self.ask_for_day(draw.day());
+        self.ask_for_days(Days { start: Bound::Unbounded, end: Bound::Unbounded });
+        for _ in 0..3 {
+            self.ask_for_days(Days::draw(draw));
+        }
+        let prefix = draw.pick(&PREFIXES);
+        self.ask_for_prefix(prefix);
+        self.search(prefix, draw);
+    }
+
+    /// The index by owner sums the amounts in the unit of the active variant, so an upgrade changes its sums.
+    fn ask_for_owner(&mut self, owner: u8) {
+        let unit = self.model.active.rows;
+        let expected = self.totals(unit, |row| usize::from(row.owner == owner));
+        self.expect(&json!({ "totals-of-owner": { "owner": owner } }), &expected);
+    }
+
+    fn ask_for_day(&mut self, day: u32) {
+        let expected = self.totals(Rows::Mills, |row| usize::from(row.days.contains(&day)));
+        self.expect(&json!({ "totals-of-day": { "day": day } }), &expected);
+    }
+
+    fn ask_for_days(&mut self, days: Days) {
+        let arguments = json!({ "bounds": days.to_json() });
+        let expected = self.totals(Rows::Mills, |row| days.matches(row).len());
+        self.expect(&json!({ "totals-of-days": arguments }), &expected);
+        let keys = self.keys_in_order(|row| days.matches(row));
+        self.expect(&json!({ "keys-of-days": arguments }), &json!(keys));
+    }
+
+    fn ask_for_prefix(&mut self, prefix: &str) {
+        let expected = self.totals(Rows::Mills, |row| matching_words(row, prefix).len());
+        self.expect(&json!({ "totals-of-prefix": { "prefix": prefix } }), &expected);
+    }
+
+    /// Reads all pages of a search. Together they must have each matching row once, in order.
+    fn search(&mut self, prefix: &str, draw: &mut Draw) {
+        let limit = 1 + draw.below(3);
+        let is_descending = draw.pick(&[false, true]);
+        let mut expected = self.keys_in_order(|row| matching_words(row, prefix));
+        if is_descending {
+            expected.reverse();
+        }
+        for library in self.libraries.iter_mut() {
+            let mut found: Vec<u32> = Vec::new();
+            let mut after: Option<String> = None;
+            loop {
+                let arguments = json!({
+                    "prefix": prefix, "after": after, "limit": limit, "descending": is_descending,
+                });
+                let answer = library.query(&json!({ "search": arguments }));
+                let page: Page<u32> = serde_json::from_value(answer).unwrap();
+                assert!(page.items.len() <= limit as usize, "{arguments}: {page:?}");
+                found.extend(page.items);
+                assert!(expected.starts_with(&found), "{arguments}: {found:?}, not {expected:?}");
+                if page.next.is_none() {
+                    break;
+                }
+                assert_ne!(page.next, after, "{arguments}: the search does not advance");
+                after = page.next;
+            }
+            assert_eq!(found, expected, "the search for {prefix:?} ends early");
+        }
+
+        let has_several_pages = expected.len() > limit as usize;
+        let matches_twice = |row: &Row| matching_words(row, prefix).len() > 1;
+        if has_several_pages && self.model.rows.values().any(matches_twice) {
+            self.coverage.add(Event::PagesWithRowThatMatchesTwice);
+        }
+    }
+
+    /// Returns the expected totals, as the variants format them. `entries_of` counts the matching entries of a row.
+    fn totals(&mut self, unit: Rows, entries_of: impl Fn(&Row) -> usize) -> Value {
+        let mut count = 0;
+        let mut sum = 0;
+        for row in self.model.rows.values() {
+            let entries = entries_of(row) as i128;
+            count += entries;
+            sum += entries * i128::from(row.euros * unit.per_euro());
+        }
+        if sum < i128::from(i64::MIN) {
+            self.coverage.add(Event::HugeNegativeSum);
+        }
+        if sum > i128::from(u64::MAX) {
+            self.coverage.add(Event::HugePositiveSum);
+        }
+        json!(format!("count {count}, sum {sum}"))
+    }
+
+    /// Returns the keys of the rows that have a matching field, in order of their smallest such field.
+    fn keys_in_order<F: Ord>(&self, matches_of: impl Fn(&Row) -> BTreeSet<F>) -> Vec<u32> {
+        let mut first_entries = BTreeSet::new();
+        for (key, row) in &self.model.rows {
+            if let Some(field) = matches_of(row).pop_first() {
+                first_entries.insert((field, *key));
+            }
+        }
+        first_entries.into_iter().map(|(_, key)| key).collect()
+    }
+
+    fn expect(&mut self, query: &Value, expected: &Value) {
+        for library in self.libraries.iter_mut() {
+            assert_eq!(library.query(query), *expected, "{query}");
+        }
+    }
+}
+
+/// Returns the distinct words of a row that begin with `prefix`.
+fn matching_words(row: &Row, prefix: &str) -> BTreeSet<&'static str> {
+    row.words.iter().map(|word| word.folded).filter(|word| word.starts_with(prefix)).collect()
+}
+
+/// A range of days.
+#[derive(Clone, Copy)]
+struct Days {
+    start: Bound<u32>,
+    end: Bound<u32>,
+}
+
+impl Days {
+    /// Draws a range. A few ranges end before they start, and so are empty.
+    fn draw(draw: &mut Draw) -> Self {
+        let mut ends = [draw.day(), draw.day()];
+        if draw.below(8) > 0 {
+            ends.sort_unstable();
+        }
+        let [start, end] = ends.map(|day| match draw.below(5) {
+            0 => Bound::Unbounded,
+            1..3 => Bound::Included(day),
+            _ => Bound::Excluded(day),
+        });
+        Self { start, end }
+    }
+
+    /// Returns the distinct days of a row that are in this range.
+    fn matches(self, row: &Row) -> BTreeSet<u32> {
+        row.days.iter().copied().filter(|day| (self.start, self.end).contains(day)).collect()
+    }
+
+    /// Returns the range as the library for TypeScript takes it, such as `{"gt":3,"lte":9}`.
+    fn to_json(self) -> Value {
+        let mut bounds = json!({});
+        match self.start {
+            Bound::Included(day) => bounds["gte"] = json!(day),
+            Bound::Excluded(day) => bounds["gt"] = json!(day),
+            Bound::Unbounded => {}
+        }
+        match self.end {
+            Bound::Included(day) => bounds["lte"] = json!(day),
+            Bound::Excluded(day) => bounds["lt"] = json!(day),
+            Bound::Unbounded => {}
+        }
+        bounds
+    }
+}
