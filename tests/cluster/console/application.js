@@ -161,6 +161,8 @@ async function setAndDeleteRows(page) {
   await press("Delete");
   await picture(page, "delete");
   await press("Cancel", question);
+  // The button ignores a click until it has learned that the question is closed.
+  await page.locator("button[aria-busy]").first().waitFor({ state: "detached" });
   await press("Delete");
   await press("Delete the row", question);
   await see("This row does not exist any more.");
@@ -195,7 +197,7 @@ async function useJobs(page) {
   const refreshUntil = async (locator) => {
     for (let refreshes = 0; ; refreshes += 1) {
       await press("Refresh");
-      await page.locator("button[aria-busy]").waitFor({ state: "detached" });
+      await page.locator("button[aria-busy]").first().waitFor({ state: "detached" });
       if ((await locator.count()) > 0) return;
       assert.ok(refreshes < 200, `the page never shows ${locator}`);
       await page.waitForTimeout(200);
