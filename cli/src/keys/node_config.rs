@@ -56,7 +56,7 @@ pub(crate) enum NodeNumber {
     Seat(u64),
 }
 
-/// Whether a configuration opens the ports for probes and for the HTTP API.
+/// The ports for probes and for the HTTP API, which a configuration may open.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum OptionalPorts {
     Open,

@@ -19,7 +19,7 @@ pub struct Catalog {
     pub complete: bool,
 }
 
-/// How much the library of the module says about its collections.
+/// The level of detail in which the module's library describes its collections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Described {

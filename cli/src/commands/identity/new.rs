@@ -73,7 +73,7 @@ impl NewIdentityArgs {
     }
 }
 
-/// One value of `--host` or `--node`.
+/// A value of `--host` or `--node`.
 #[derive(Debug, Clone)]
 struct NodeArg {
     id: Option<u64>,

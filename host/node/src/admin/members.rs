@@ -31,7 +31,7 @@ use crate::tasks::members::{LAG_MAX, Members, NOBODY, seats};
 
 /// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
-/// Where a cluster without seats finds how to add or replace a node.
+/// The hint for adding or replacing a node in a cluster without seats.
 const WITHOUT_SEATS: &str = "this cluster has no seats, so see docs/run/older-clusters.md";
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {

@@ -166,7 +166,7 @@ fn totals_of_days(data: &Data, level: u8) -> Data {
     below(data, &[&b"quorate.totals\0rows-by-day\0\x01"[..], &[level]].concat())
 }
 
-/// One history, which runs in the model and in each library. If the test fails, it prints its actions.
+/// A history of actions, which runs in the model and in each library. If the test fails, it prints its actions.
 struct History<'a, 'l> {
     seed: u64,
     actions: Vec<Action>,
