@@ -159,6 +159,26 @@ interface QuorateHost {
   toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
   /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
+
+  // Indexes with totals, as in sdk/store/totals.ts.
+
+  /**
+   * Deletes `oldEntry`, stores `newEntry`, and updates the totals of their fields, whose keys begin with `prefix`. The
+   * field of `newEntry` has `fieldBytes` bytes, from the offset `fieldStart` on. Before each write, `journal` gets the
+   * key and its old value.
+   *
+   * Returns false if it gives up, as it does for an integer of over 18 digits, or an unusual stored value. It may have
+   * deleted `oldEntry` by then, but the totals always match the stored entries.
+   */
+  replaceEntry(
+    prefix: QuorateBytes,
+    fieldStart: number,
+    oldEntry: QuorateBytes | undefined,
+    newEntry: QuorateBytes | undefined,
+    fieldBytes: number,
+    amount: number | bigint,
+    journal: [key: QuorateBytes, old: QuorateBytes | undefined][] | undefined,
+  ): boolean;
 }
 
 /** Exists only while top-level code runs, so keep it in a constant. */

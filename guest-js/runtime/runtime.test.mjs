@@ -53,6 +53,9 @@ function run(code, seed = 0) {
     store_put(key, keyLength, value, length) {
       store.set(bytes(key, keyLength).toString("hex"), Buffer.from(bytes(value, length)));
     },
+    store_delete(key, keyLength) {
+      store.delete(bytes(key, keyLength).toString("hex"));
+    },
     store_get(key, keyLength, out, capacity) {
       const value = store.get(bytes(key, keyLength).toString("hex"));
       if (value && value.length <= capacity) bytes(out, capacity).set(value);
@@ -148,6 +151,76 @@ test("store takes bytes in every form of string, up to its limits", () => {
   assert.match(run(`host.put("k", ${large} + "z")`), /RangeError: a value has 1048577 bytes/);
   assert.match(run(`host.get("k".repeat(1025))`), /RangeError: a key has 1025 bytes/);
   assert.match(run(`host.get("€")`), /^"TypeError: /);
+});
+
+/** The largest integer that `replaceEntry` handles. */
+const NINES = 10n ** 18n - 1n;
+/** @type {(amount: number | bigint | string, field?: number) => string} */
+const contribution = (amount, field = 1) => `{"amount":${amount},"field":${field}}`;
+/** @type {(count: number | bigint, sum: number | bigint | string) => string} */
+const total = (count, sum) => `{"count":${count},"sum":${sum}}`;
+
+/**
+ * Calls `replaceEntry` on a store with the data `before`. The entry `ia1` has the field `a`, whose total is `Ta`.
+ *
+ * @param {Record<string, string>} before
+ * @param {{ deleted?: string, written?: string, amount?: number | bigint }} change
+ */
+function replaceEntry(before, { deleted, written, amount = 0 }) {
+  const entries = `${JSON.stringify(deleted)}, ${JSON.stringify(written)}`;
+  const amountCode = typeof amount === "bigint" ? `${amount}n` : amount;
+  const code = `const before = ${JSON.stringify(before)}, journal = [];
+    for (const key in before) host.put(key, before[key]);
+    const isDone = host.replaceEntry("T", 1, ${entries}, 1, ${amountCode}, journal);
+    const after = Object.fromEntries(["ia1", "ib1", "Ta", "Tb"].map((key) => [key, host.get(key)]));
+    ({ isDone, after, journal })`;
+  return JSON.parse(run(code));
+}
+
+test("replacing an entry updates the totals, and records the old values", () => {
+  const before = { ia1: contribution(5), Ta: total(1, 5) };
+  assert.deepEqual(replaceEntry(before, { deleted: "ia1", written: "ib1", amount: -7 }), {
+    isDone: true,
+    after: { ib1: contribution(-7), Tb: total(1, -7) },
+    journal: [
+      ["Ta", before.Ta],
+      ["ia1", before.ia1],
+      ["Tb", null],
+      ["ib1", null],
+    ],
+  });
+  const unchanged = { isDone: true, after: before, journal: [] };
+  assert.deepEqual(replaceEntry(before, { written: "ia1", amount: 5 }), unchanged);
+  const uncounted = replaceEntry({ ia1: "", Ta: total(1, 5) }, { written: "ia1", amount: -5 });
+  assert.deepEqual(uncounted.after, { ia1: contribution(-5), Ta: total(2, 0) });
+});
+
+test("totals are exact for the largest integers that the runtime handles", () => {
+  for (const amount of [NINES, -NINES, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER]) {
+    const before = { ia1: contribution(-amount), Ta: total(NINES, amount) };
+    const { after } = replaceEntry(before, { written: "ia1", amount });
+    assert.deepEqual(after, { ia1: contribution(amount), Ta: total(NINES, 3n * BigInt(amount)) });
+  }
+});
+
+test("replacing an entry gives up on wide integers and malformed values, and changes nothing", () => {
+  /** @type {typeof replaceEntry} */
+  const assertGivesUp = (before, change) =>
+    assert.deepEqual(replaceEntry(before, change), { isDone: false, after: before, journal: [] });
+  const wide = [NINES + 1n, -NINES - 1n, -(2n ** 63n), 2n ** 64n - 1n, 2n ** 64n + 1n, -(2n ** 127n)];
+  for (const amount of [...wide, 0.5, Number.NaN, 2 ** 53]) assertGivesUp({}, { written: "ia1", amount });
+
+  const integers = [...wide, "", "-", "-0", "01", "1.5", "1e3", " 1", "1}", '"1"', "1".repeat(100)];
+  const others = ["{}", "null", '{"amount":1', '{"count":1,"sum":1', `${total(1, 1)}\0`];
+  const wrongFields = [-1, 3, 2 ** 32 + 1].map((field) => contribution(1, field));
+  const entries = [...integers.map((amount) => contribution(amount)), ...others, ...wrongFields];
+  const totals = [...integers.map((sum) => total(1, sum)), ...others, ""];
+  for (const change of [{ deleted: "ia1" }, { written: "ia1", amount: 2 }]) {
+    for (const ia1 of entries) assertGivesUp({ ia1, Ta: total(1, 1) }, change);
+    for (const Ta of totals) assertGivesUp({ ia1: contribution(1), Ta }, change);
+  }
+  assertGivesUp({}, { written: "i".repeat(1025) });
+  assert.equal(run(`host.replaceEntry("T".repeat(1024), 1, undefined, "ia1", 1, 0)`), "false");
 });
 
 test("time and random numbers come from the header", () => {

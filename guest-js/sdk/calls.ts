@@ -198,7 +198,7 @@ function checkSender(callee: NamedFunction, args: unknown, cx: ReadContext): voi
   const { definition } = callee;
   if (cx.user !== undefined) {
     const isAllowed = definition.allow ? definition.allow(cx.user, args as never, cx) : isOpenToUsers(callee);
-    if (synchronous(isAllowed) !== true) throw new Refusal(Refusal.FORBIDDEN, "this user may not do this");
+    if (synchronous(isAllowed) !== true) throw new Refusal(Refusal.FORBIDDEN, "permission denied");
   } else if (cx.isVisitor ? !definition.public : definition.usersOnly) {
     throw new Refusal(Refusal.FORBIDDEN, "only a user can do this");
   }

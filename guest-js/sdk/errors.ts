@@ -19,9 +19,9 @@ export class Refusal extends Error {
   static readonly MALFORMED_PAYLOAD = 0xffff_0001;
   /** A stored key or value cannot be decoded. Its type has changed without a migration. */
   static readonly MALFORMED_STATE = 0xffff_0002;
-  /** An encoded key has more than 1,024 bytes. */
   /** The amount of a row for the sum of an index is not an integer of 64 bits. */
   static readonly NOT_ENCODABLE = 0xffff_0003;
+  /** An encoded key has more than 1,024 bytes. */
   static readonly KEY_TOO_LONG = 0xffff_0004;
   /** A value has more than 1 MiB or 100 levels of nesting, or a job or message more than 128 KiB. */
   static readonly VALUE_TOO_LARGE = 0xffff_0005;

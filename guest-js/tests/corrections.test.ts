@@ -33,7 +33,9 @@ test("a wrong correction is refused with its cause", async () => {
   const patches: [patch: string, message: RegExp][] = [
     ['{"phone":7}', /expected a string.*`phone`/],
     ['{"room":256}', /from 0 to 255/],
-    ['{"cents":18446744073709551616}', /`cents`/],
+    ['{"cents":18446744073709551616}', /but got 18446744073709551616, in the field `cents`/],
+    ['{"cents":4500.0000000000001}', /got a fraction, in the field `cents`/],
+    ['{"room":1e-400}', /got a fraction, in the field `room`/],
     ['{"rom":null}', /unknown field `rom`/],
     ["[1]", /expected a JSON object/],
   ];
@@ -43,10 +45,21 @@ test("a wrong correction is refused with its cause", async () => {
       message,
     });
   }
-  await assert.rejects(sim.operator.set("visits", "2", ANN), { code: Refusal.NOT_UNIQUE });
+  await assert.rejects(sim.operator.set("visits", "2", ANN), {
+    code: Refusal.NOT_UNIQUE,
+    message: /the row 1 has the same field in visits-by-phone/,
+  });
   await assert.rejects(sim.operator.set("visits", "bob", ANN), /type of the keys/);
   await assert.rejects(sim.operator.set("names", undefined, "1"), /needs a key/);
   assert.deepEqual(await sim.data(), before);
+});
+
+test("a long fraction is accepted as a float, and inside a string", async () => {
+  const sim = await start();
+  await sim.operator.set("weights", "ann", "70.00000000000000001");
+  await sim.operator.set("visits", "1", '{"phone":"\\"1e-400","cents":1.50e1}');
+  const values = (await sim.data()).map(([, value]) => value).filter((value) => value !== "");
+  assert.deepEqual(values, ['{"phone":"\\"1e-400","cents":15,"room":null}', "70.0"]);
 });
 
 test("the key of a new row gets the type of its collection", async () => {

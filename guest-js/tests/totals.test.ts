@@ -26,6 +26,24 @@ test("words are folded as in Rust", () => {
   }
 });
 
+test("the folding of each character is frozen, and the same as in Rust", () => {
+  let checksum = 0;
+  for (let code = 0; code < 0x3_0000; code++) {
+    const isSurrogate = code >= 0xd800 && code <= 0xdfff;
+    if (isSurrogate) continue;
+    for (const folded of words(`a${String.fromCodePoint(code)}a`).join(" ")) {
+      checksum = (31 * checksum + (folded.codePointAt(0) as number)) >>> 0;
+    }
+  }
+  assert.equal(checksum, 1_828_214_456);
+});
+
+test("totals include all fields if their length ends a scan early", async () => {
+  const longWord = (id: number) => "𠮷".repeat(63) + String.fromCharCode(0x4e00 + id);
+  const sim = await start(Array.from({ length: 100 }, (_, id): Change => [id, visit(1, 1n, longWord(id))]));
+  assert.equal(await sim.query.countWords({ prefix: "𠮷" }), 100);
+});
+
 test("totals have the bytes of the library for Rust", async () => {
   const sim = await start([
     [7, visit(9, -5n)],
@@ -74,6 +92,19 @@ test("a sum beyond the exact numbers is never rounded", async () => {
   await assert.rejects(sim.query.cents({ day: 7 }), /use bigSum/);
   await sim.call.write({ changes: [2, 3].map((id) => [id, visit(7, id === 2 ? -largest : 5n)]) });
   assert.equal(await sim.query.cents({ day: 7 }), 5);
+});
+
+test("totals without ranges stay exact while rows move between small and wide sums", async () => {
+  const largest = 2n ** 63n - 1n;
+  const sim = await start([]);
+  const pay = (id: number, day: number, cents: bigint) => sim.call.pay({ id, visit: visit(day, cents) });
+  await pay(1, 1, largest);
+  await pay(2, 1, largest);
+  assert.deepEqual(await pay(3, 0, 5n), ["5", `${2n * largest}`, "0"]);
+  assert.deepEqual(await pay(3, 1, 7n), ["0", `${2n * largest + 7n}`, "0"]);
+  assert.deepEqual(await pay(1, 2, -3n), ["0", `${largest + 7n}`, "-3"]);
+  assert.deepEqual(await pay(2, 1, -9n), ["0", "-2", "-3"]);
+  assert.deepEqual(await pay(3, 2, 1n), ["0", "-9", "-2"]);
 });
 
 test("missing totals are refused", async () => {

@@ -100,7 +100,7 @@ test("bad input is refused with the name of its field", async () => {
     ['"place-order"', /missing field `lines`/],
     ['"toString"', /unknown variant `toString`/],
     ['{"u8":1,"i8":1}', /expected "name" or/],
-    ['{"int":9007199254740993}', /but got 9007199254740993n, in the field `int`/],
+    ['{"int":9007199254740993}', /but got 9007199254740993, in the field `int`/],
     ['{"u64":9007199254740993.0}', /expected an integer/],
     ['{"u64":18446744073709551616}', /expected an integer/],
     ['{"u8":1.5}', /expected an integer/],

@@ -160,13 +160,11 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
-        let value: T = from_json(json.as_bytes())?;
         // `check_fields` decodes from a string, which would add a second decoder for each stored type to the module.
-        let encode = |value: &T| serde_json::to_string(value).ok();
-        let reread = |json: &str| encode(&from_json::<T>(json.as_bytes()).ok()?);
-        dropped_fields::refuse(json, &|| encode(&value), &reread).map_err(Malformed)?;
-        check_numbers(json.as_bytes(), &value)?;
-        Ok(value)
+        let reread =
+            |json: &str| serde_json::to_string(&from_json::<T>(json.as_bytes()).ok()?).ok();
+        check_nothing_lost(json, &reread)?;
+        from_json(json.as_bytes())
     }
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
@@ -355,6 +353,13 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
 /// Fails if `value`, which was decoded from `json`, has a rounded copy of one of its integers or decimals.
 pub(crate) fn check_numbers<T: Serialize>(json: &[u8], value: &T) -> Result<(), Malformed> {
     numbers::check(json, &|| serde_json::to_vec(value).unwrap_or_default())
+}
+
+/// Fails if decoding `json` drops a field or rounds a number. JSON that cannot be decoded passes.
+#[inline(never)]
+fn check_nothing_lost(json: &str, reread: dropped_fields::Reread<'_>) -> Result<(), Malformed> {
+    dropped_fields::refuse(json, &|| reread(json), reread).map_err(Malformed)?;
+    numbers::check(json.as_bytes(), &|| reread(json).unwrap_or_default().into_bytes())
 }
 
 /// Fails if `value`, which was decoded from `json`, lacks one of its fields.

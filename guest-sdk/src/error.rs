@@ -87,7 +87,7 @@ impl Error {
 
     /// Creates the error for a user who may not do this. Its code is [`Error::FORBIDDEN`].
     pub fn forbidden() -> Self {
-        Self::reserved(Self::FORBIDDEN, "this user may not do this")
+        Self::reserved(Self::FORBIDDEN, "permission denied")
     }
 
     /// As [`Error::new`], but accepts any code, including the reserved ones.

@@ -73,8 +73,8 @@ pub trait Host {
     fn delete_range(&self, range: KeyRange<'_>, limit: u32) -> u32;
     /// Returns the first entries of `range` in `order`, at most `limit` and about `max_bytes`.
     ///
-    /// Only an empty result means that the range has no more entries. An entry larger than
-    /// `max_bytes` is returned alone.
+    /// Each entry counts with its key, its value and 8 more bytes. The scan ends early only at `limit`, or if the next
+    /// entry does not fit. An entry larger than `max_bytes` is returned alone.
     fn scan(
         &self,
         range: KeyRange<'_>,

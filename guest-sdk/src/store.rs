@@ -51,6 +51,7 @@ mod timers;
 mod topics;
 mod totals;
 pub(crate) mod typed_jobs;
+mod word_table;
 mod words;
 
 pub use collection::{Collection, Collections};

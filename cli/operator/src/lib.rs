@@ -47,7 +47,6 @@ mod session_list;
 mod slug;
 pub mod snapshot;
 mod survey;
-mod time_units;
 mod tunnel;
 
 pub use admin_api::{AdminClient, LogFilter};
@@ -64,6 +63,6 @@ pub use identity::{Identities, Identity, read_tls};
 pub use leader::UnconfirmedPolicy;
 pub use partitions::Partitions;
 pub use progress::Progress;
+pub use quorate_admin_api::SuspectTime;
 pub use session::Session;
 pub use slug::{Slug, page_of, page_of_rule};
-pub use time_units::SuspectTime;

@@ -359,6 +359,8 @@ HOST_FUNCTION(from_integer_key) {
 
 /* The host functions that end in `_as`, and `input_call`. They use the helpers above. */
 #include "shapes.c"
+/* The host function `replace_entry`. */
+#include "totals.c"
 
 typedef struct {
     const char *name;
@@ -402,4 +404,5 @@ static const HostFunction host_functions[] = {
     {"inputCall", host_input_call, 2},
     {"toKeyAs", host_to_key_as, 3},
     {"fromKeyAs", host_from_key_as, 3},
+    {"replaceEntry", host_replace_entry, 7},
 };

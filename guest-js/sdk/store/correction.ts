@@ -12,7 +12,8 @@ import { malformedPayload, Refusal, refusalOf } from "../errors.ts";
 import { checkOwned, partitioning, placeText, relyOnPlace } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { BAD, reason } from "../types/mismatch.ts";
+import { withVisibleFractions } from "../types/fractions.ts";
+import { BAD, lastMismatch, reason } from "../types/mismatch.ts";
 import { isObject } from "../types/object.ts";
 import { nothing } from "../types/scalars.ts";
 import { refusingUnknown } from "../types/unknown-fields.ts";
@@ -20,8 +21,9 @@ import { keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits, type EditableRows, findEditable } from "./editable.ts";
 import { versionOf, withoutVersion } from "./row-versions.ts";
 import { KEY_BYTES_MAX } from "./store.ts";
-import type { Stored } from "./stored.ts";
+import { rowText, type Stored } from "./stored.ts";
 import { keyFields } from "./stored-type.ts";
+import { FieldTaken } from "./table-index.ts";
 
 /** The response to a correction. Older libraries ignore the call, and respond with nothing. */
 const CONFIRMATION = "corrected";
@@ -107,12 +109,31 @@ function correctRow(cx: Context, rows: EditableRows, correction: Correction): vo
     rows.delete(cx, key);
     return;
   }
-  const given = parseJson(correction.value);
-  const json = row && action === "patch" ? patched(stored, row, given) : given;
-  // A set has no values, so the operator gives `null`.
-  const value = refusingUnknown((stored.value ?? nothing).read, json);
+  const value = newValue(stored, action === "patch" ? row : undefined, correction.value);
+  try {
+    rows.set(cx, key, value);
+  } catch (error) {
+    throw error instanceof FieldTaken ? error.namingOtherRow((rowKey) => rowText(name, rowKey)) : error;
+  }
+}
+
+/** Returns the value to store. `json` has the whole value, or the changed fields of `rowToPatch`. */
+function newValue(stored: Stored, rowToPatch: StoredRow | undefined, json: Bytes): unknown {
+  const read = (text: Bytes) => {
+    const given = parseJson(text);
+    // A set has no values, so the operator gives `null`.
+    const type = stored.value ?? nothing;
+    return refusingUnknown(type.read, rowToPatch ? patched(stored, rowToPatch, given) : given);
+  };
+  const value = read(json);
   if (value === BAD) throw malformedPayload("value", reason());
-  rows.set(cx, key, value);
+  const withFractions = withVisibleFractions(json);
+  if (withFractions !== json && read(withFractions) === BAD) {
+    const { path } = lastMismatch();
+    const place = path === "" ? "" : `, in the field \`${path}\``;
+    throw malformedPayload("value", `expected an integer, but got a fraction${place}`);
+  }
+  return value;
 }
 
 /** Returns the row of the first meaning that has one, as `quorate data get` does. */

@@ -56,6 +56,12 @@ export function remove(key: Bytes): void {
   host.delete(key);
 }
 
+/** Call this before the runtime writes by itself. Returns the list in which it must record the old values, if any. */
+export function announceWrites(): Journal["old"] | undefined {
+  writeCount++;
+  return journal?.old;
+}
+
 /** Deletes up to `limit` keys in `[start, end)`, and returns their number. */
 export function removeRange(start: Bytes, end: Bytes, limit: number): number {
   if (start >= end) return 0;

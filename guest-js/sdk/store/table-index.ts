@@ -203,8 +203,26 @@ export class StoredIndex<F, K, V> {
     if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
     if (found !== undefined && found !== entry) {
-      throw new Refusal(Refusal.NOT_UNIQUE, `another entry has the same field in ${this.name}`);
+      throw new FieldTaken(this.name, this.rowKeyOf(found));
     }
+  }
+}
+
+/** The refusal of a unique index. Clients see its message, so that does not name the other row. */
+export class FieldTaken extends Refusal {
+  readonly #index: string;
+  readonly #otherRow: Bytes | undefined;
+
+  constructor(index: string, otherRow: Bytes | undefined) {
+    super(Refusal.NOT_UNIQUE, `another entry has the same field in ${index}`);
+    this.#index = index;
+    this.#otherRow = otherRow;
+  }
+
+  /** Returns the refusal for an operator. `show` turns the stored key of the other row into text. */
+  namingOtherRow(show: (rowKey: Bytes) => string): Refusal {
+    if (this.#otherRow === undefined) return this;
+    return new Refusal(this.code, `the row ${show(this.#otherRow)} has the same field in ${this.#index}`);
   }
 }
 

@@ -282,9 +282,9 @@ export class Table<K, V> extends StoredMap<K, V> {
     const newEntry = row === undefined ? undefined : index.entryOf(key, row);
     const amount = newEntry ? index.checkedAmount(newEntry, key, row as V) : 0;
     if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
-    const totals = index.totals as StoredTotals;
-    if (oldEntry && oldEntry !== newEntry) totals.deleteEntry(oldEntry);
-    if (newEntry) totals.writeEntry(newEntry, amount, index.fieldBytes(newEntry, key));
+    const deleted = oldEntry === newEntry ? undefined : oldEntry;
+    const fieldBytes = newEntry ? index.fieldBytes(newEntry, key) : 0;
+    (index.totals as StoredTotals).replace(deleted, newEntry, amount, fieldBytes);
   }
 
   /** A level of `updateIndexes`, for any kind of index. It writes only the difference between both rows. */

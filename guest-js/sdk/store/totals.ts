@@ -15,15 +15,17 @@
 //     level 0   1  2  3   4   5    6    7
 //     field     a  b  c   d   e    f    g
 //
+// The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
+//
 // The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { t } from "../types/t.ts";
 import { DESCENDING } from "./cursor.ts";
-import { checkKey, KEY_BYTES_MAX, past, put, remove } from "./store.ts";
+import { announceWrites, checkKey, KEY_BYTES_MAX, past, put, remove } from "./store.ts";
 
-const { get, getAs, getJson, fromJson, fromJsonAs, scan, toJson, toJsonAs } = host;
+const { get, getAs, getJson, fromJson, fromJsonAs, replaceEntry, scan, toJson, toJsonAs } = host;
 const { isSafeInteger } = Number;
 
 export const TOTALS: Bytes = "quorate.totals\0";
@@ -35,8 +37,15 @@ const BITS_PER_LEVEL = 3;
 /** An amount has 64 bits, with or without a sign. So each sum fits into the 128 bits of the library for Rust. */
 const AMOUNT_MIN = -0x8000_0000_0000_0000n;
 const AMOUNT_MAX = 0xffff_ffff_ffff_ffffn;
-/** Maximum number of nodes in one scan. */
-const SCAN_NODES = 256;
+/** The limit of one scan. This many nodes nearly always include one that also has a node on the next level. */
+const SCAN_NODES = 24;
+/** The runtime gives a scan at least 256 bytes for each entry of its limit. */
+const SCAN_BYTES = 256 * SCAN_NODES;
+/** In the result of a scan, two lengths precede each key and value. */
+const LENGTHS_BYTES = 8;
+/** The largest node in the result of a scan. Its value has fewer than 100 bytes. */
+const NODE_BYTES_MAX = LENGTHS_BYTES + KEY_BYTES_MAX + 100;
+const FNV_START = 0x811c_9dc5;
 
 /** An exact integer. A `number` is much faster, so it is used wherever it is exact. */
 export type Integer = number | bigint;
@@ -88,6 +97,8 @@ export class StoredTotals {
   /** The number of levels, each of which a changed entry may write. */
   readonly levels: number;
   private readonly index: string;
+  /** The hash of each field begins with the name of the index. */
+  private readonly hashOfName: number;
   /** The offset of the field in an entry. */
   private readonly fieldStart: number;
   /** The prefix of the nodes of each level. */
@@ -99,6 +110,7 @@ export class StoredTotals {
 
   constructor(index: string, { hasSum, hasRanges }: { hasSum: boolean; hasRanges: boolean }) {
     this.index = index;
+    this.hashOfName = fnv1a(FNV_START, index);
     this.hasSum = hasSum;
     this.hasRanges = hasRanges;
     this.label = (hasSum ? "sum" : "count") + (hasRanges ? " ranges" : "");
@@ -134,41 +146,61 @@ export class StoredTotals {
     const endField = end.startsWith(`${this.index}\0`) ? end.slice(this.fieldStart) : undefined;
     checkKey(this.fieldsPrefix + firstField);
     checkKey(this.fieldsPrefix + (endField ?? ""));
-    const total = { count: 0, sum: 0 };
-    this.addRange(total, TOP_LEVEL, firstField, endField, firstField === "");
-    return total;
+    return this.ofRange(firstField, endField);
   }
 
   /**
-   * Adds the nodes of `level` for the fields in `[start, end)` to `total`, and leaves both edges of this range to the
-   * lower levels. It reads no key outside of the range, so a live query does not run again for distant fields.
+   * Adds up the fields in `[start, end)` from left to right, with about one scan for each level on the way up, and one on
+   * the way down.
    *
-   * `followsNode` says that the range begins just after a node of this level, or at the start of the index. Otherwise
-   * the first node may also cover fields before the range.
+   * The nodes that follow a node cover only later fields. So after a field, the walk may go on at any level up to the
+   * field's height. It climbs while the range has many more nodes, and descends when a level has no more in the range.
+   * All nodes that it reads cover only fields in the range, so a live query does not run again for others.
    */
-  private addRange(
-    total: Total,
-    level: number,
-    start: Bytes,
-    end: Bytes | undefined,
-    followsNode: boolean,
-  ): void {
-    if (end !== undefined && end <= start) return;
-    const prefix = this.prefixOf(level);
-    const nodes = scanAll(prefix + start, end === undefined ? (this.ends[level] as Bytes) : prefix + end);
-    if (level === 0) {
-      addNodes(total, nodes);
-    } else if (nodes.length === 0) {
-      this.addRange(total, level - 1, start, end, followsNode);
-    } else {
-      if (!followsNode) {
-        const afterFirst = `${(nodes[0] as Bytes).slice(prefix.length)}\0`;
-        this.addRange(total, level - 1, start, afterFirst, false);
-      }
-      addNodes(total, nodes, followsNode ? 0 : 1);
-      const afterLast = `${(nodes[nodes.length - 2] as Bytes).slice(prefix.length)}\0`;
-      this.addRange(total, level - 1, afterLast, end, true);
+  private ofRange(start: Bytes, end: Bytes | undefined): Total {
+    const total = { count: 0, sum: 0 };
+    // No node covers a field before the start of the index.
+    let level = start === "" ? TOP_LEVEL : 0;
+    while (level >= 0) {
+      const prefix = this.prefixOf(level);
+      const batch = scanBatch(prefix + start, end === undefined ? (this.ends[level] as Bytes) : prefix + end);
+      level = isComplete(batch) ? level - 1 : this.cutAfterHigherNode(batch, level);
+      addNodes(total, batch);
+      if (batch.length > 0) start = keyAfter(batch).slice(prefix.length);
     }
+    return total;
+  }
+
+  /** Ends a batch of `level` with its first field of a greater height, if any. Returns the level for the next batch. */
+  private cutAfterHigherNode(batch: Bytes[], level: number): number {
+    const fieldStart = this.fieldsPrefix.length;
+    for (let at = 0; at < batch.length; at += 2) {
+      const height = this.height((batch[at] as Bytes).slice(fieldStart));
+      if (height > level) {
+        batch.length = at + 2;
+        return height;
+      }
+    }
+    return level;
+  }
+
+  /** Does the work of `deleteEntry` and `writeEntry`, each if its entry is given. The runtime does the usual case. */
+  replace(deleted: Bytes | undefined, written: Bytes | undefined, amount: Integer, fieldBytes: number): void {
+    const isDone =
+      !this.hasRanges &&
+      replaceEntry(
+        this.fieldsPrefix,
+        this.fieldStart,
+        deleted,
+        written,
+        fieldBytes,
+        amount,
+        announceWrites(),
+      );
+    if (isDone) return;
+    // The runtime may have deleted the entry before it gave up. Deleting it twice is harmless.
+    if (deleted) this.deleteEntry(deleted);
+    if (written) this.writeEntry(written, amount, fieldBytes);
   }
 
   /** Stores an entry of the index. The totals change by the difference to the stored entry. */
@@ -238,8 +270,7 @@ export class StoredTotals {
     const previous = scan(prefix, prefix + field, DESCENDING, 1)[0];
     const start = previous === undefined ? "" : `${previous.slice(prefix.length)}\0`;
     const below = this.prefixOf(level - 1);
-    const total = { count: 0, sum: 0 };
-    addNodes(total, scanAll(below + start, `${below}${field}\0`));
+    const total = totalOfNodes(below + start, `${below}${field}\0`);
     this.changeCoveringNode(level, field, count - total.count, sumOf(sum, -total.sum));
     putChanged(prefix + field, ZERO, total.count, total.sum);
   }
@@ -250,13 +281,11 @@ export class StoredTotals {
   }
 
   /**
-   * Returns the highest level at which a field has a node. The hash is FNV-1a of the index's name and the field, mixed
+   * Returns the height of a field. The hash is FNV-1a of the index's name and the field, mixed
    * by the last step of MurmurHash3.
    */
   private height(field: Bytes): number {
-    const bytes = this.index + field;
-    let hash = 0x811c_9dc5;
-    for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ bytes.charCodeAt(at), 0x0100_0193);
+    let hash = fnv1a(this.hashOfName, field);
     hash = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
     hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2_ae35);
     hash ^= hash >>> 16;
@@ -307,22 +336,42 @@ function putChanged(key: Bytes, before: Total, count: number, sum: Integer): boo
   return true;
 }
 
-/** Returns all keys in `[start, end)`, each followed by its value. */
-function scanAll(start: Bytes, end: Bytes): Bytes[] {
-  let all: Bytes[] = [];
-  while (start < end) {
-    const batch = scan(start, end, 0, SCAN_NODES);
-    if (batch.length === 0) break;
-    all = all.length === 0 ? batch : all.concat(batch);
-    start = `${batch[batch.length - 2]}\0`;
-  }
-  return all;
+/** Continues the hash FNV-1a with more bytes. */
+function fnv1a(hash: number, bytes: Bytes): number {
+  for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ bytes.charCodeAt(at), 0x0100_0193);
+  return hash;
 }
 
-/** Adds the nodes in the result of a scan to `total`, except for the first `skipped` ones. */
-function addNodes(total: Total, nodes: Bytes[], skipped = 0): void {
+/** Returns a *batch*: the first keys in `[start, end)`, each followed by its value. */
+function scanBatch(start: Bytes, end: Bytes): Bytes[] {
+  return start < end ? scan(start, end, 0, SCAN_NODES) : [];
+}
+
+/** Returns true if the range of a batch has no further node. A scan stops earlier only at one of its limits. */
+function isComplete(batch: Bytes[]): boolean {
+  const nodes = batch.length / 2;
+  return nodes < SCAN_NODES && nodes * LENGTHS_BYTES + batch.join("").length + NODE_BYTES_MAX <= SCAN_BYTES;
+}
+
+/** Returns the first possible key after a batch that is not empty. */
+function keyAfter(batch: Bytes[]): Bytes {
+  return `${batch[batch.length - 2]}\0`;
+}
+
+/** Adds up all nodes with keys in `[start, end)`. */
+function totalOfNodes(start: Bytes, end: Bytes): Total {
+  const total = { count: 0, sum: 0 };
+  for (;;) {
+    const batch = scanBatch(start, end);
+    addNodes(total, batch);
+    if (isComplete(batch)) return total;
+    start = keyAfter(batch);
+  }
+}
+
+function addNodes(total: Total, nodes: Bytes[]): void {
   let { count, sum } = total;
-  for (let at = 2 * skipped + 1; at < nodes.length; at += 2) {
+  for (let at = 1; at < nodes.length; at += 2) {
     const node = decodeTotal(nodes[at] as Bytes);
     count += node.count;
     sum = sumOf(sum, node.sum);

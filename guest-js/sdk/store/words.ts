@@ -1,68 +1,32 @@
 // Splits a text into words for a search, and *folds* their letters: each becomes a small letter without accents.
 //
 // Indexes store these words, so the rules must never change, and words.rs of the library for Rust must have the same
-// ones. That is why they use their own table, and nothing that depends on a version of Unicode.
+// ones. That is why they use their own table, and not the version of Unicode that the runtime has. tools/word_table.py
+// has the rules, and explains the table.
+
+import { LINES } from "./word-table.ts";
 
 /** A longer word is cut, so that it fits into a key. */
 const WORD_CHARS_MAX = 64;
+/** In the table, this text stands for the character itself. */
+const KEPT = "=";
 
-/** Each line has a folded text, and the letters that become this text. */
-const FOLDED: [text: string, letters: string][] = [
-  ["a", "ÀÁÂÃÄÅàáâãäåĀāĂăĄąǍǎẠạẢảẤấẦầẨẩẪẫẬậẮắẰằẲẳẴẵẶặ"],
-  ["ae", "Ææ"],
-  ["c", "ÇçĆćĈĉĊċČč"],
-  ["d", "ÐðĎďĐđ"],
-  ["e", "ÈÉÊËèéêëĒēĔĕĖėĘęĚěƏəẸẹẺẻẼẽẾếỀềỂểỄễỆệ"],
-  ["g", "ĜĝĞğĠġĢģ"],
-  ["h", "ĤĥĦħ"],
-  ["i", "ÌÍÎÏìíîïĨĩĪīĬĭĮįİıǏǐỈỉỊị"],
-  ["ij", "Ĳĳ"],
-  ["j", "Ĵĵ"],
-  ["k", "Ķķĸ"],
-  ["l", "ĹĺĻļĽľĿŀŁł"],
-  ["n", "ÑñŃńŅņŇňŉŊŋ"],
-  ["o", "ÒÓÔÕÖØòóôõöøŌōŎŏŐőƠơǑǒỌọỎỏỐốỒồỔổỖỗỘộỚớỜờỞởỠỡỢợ"],
-  ["oe", "Œœ"],
-  ["r", "ŔŕŖŗŘř"],
-  ["s", "ŚśŜŝŞşŠšſȘș"],
-  ["ss", "ßẞ"],
-  ["t", "ŢţŤťŦŧȚț"],
-  ["th", "Þþ"],
-  ["u", "ÙÚÛÜùúûüŨũŪūŬŭŮůŰűŲųƯưǓǔǕǖǗǘǙǚǛǜỤụỦủỨứỪừỬửỮữỰự"],
-  ["w", "Ŵŵ"],
-  ["y", "ÝýÿŶŷŸỲỳỴỵỶỷỸỹ"],
-  ["z", "ŹźŻżŽž"],
-  ["α", "Άά"],
-  ["ε", "Έέ"],
-  ["η", "Ήή"],
-  ["ι", "ΊΐΪίϊ"],
-  ["ο", "Όό"],
-  ["σ", "ς"],
-  ["υ", "ΎΫΰϋύ"],
-  ["ω", "Ώώ"],
-  ["г", "Ѓѓ"],
-  ["е", "ЀЁѐё"],
-  ["и", "ЍЙйѝ"],
-  ["к", "Ќќ"],
-  ["у", "Ўў"],
-  ["ђ", "Ђ"],
-  ["є", "Є"],
-  ["ѕ", "Ѕ"],
-  ["і", "ІЇї"],
-  ["ј", "Ј"],
-  ["љ", "Љ"],
-  ["њ", "Њ"],
-  ["ћ", "Ћ"],
-  ["џ", "Џ"],
-  ["ґ", "Ґ"],
-];
+// Unicode numbers the Hangul syllables by their letters: an initial consonant, a vowel, and perhaps a final consonant.
+const FIRST_SYLLABLE = 0xac00;
+const LAST_SYLLABLE = 0xd7a3;
+const FIRST_INITIAL = 0x1100;
+const FIRST_VOWEL = 0x1161;
+const FIRST_FINAL = 0x11a8;
+const VOWELS = 21;
+/** Ending 0 has no final consonant. */
+const ENDINGS = 28;
 
 /**
  * Returns the words of a text, in small letters and without accents. Use it for the fields of an index, and for the
  * text that a user searches. `words("Dr. Müller-Weiß")` is `["dr", "muller", "weiss"]`.
  *
- * It folds Latin, Greek and Cyrillic letters, and keeps other scripts as they are. Spaces, punctuation and symbols
- * separate words. A word is cut after 64 characters.
+ * This holds for all scripts. Ligatures and wide letters become plain ones, and invisible characters are dropped.
+ * Spaces, punctuation and symbols separate words. A word is cut after 64 characters.
  */
 export function words(text: string): string[] {
   // Small ASCII letters, digits and spaces are folded already.
@@ -78,44 +42,42 @@ function cut(word: string): string {
 
 /** Returns the folded character, or a space for a separator. */
 function fold(character: string): string {
+  if (character >= "A" && character <= "Z") return character.toLowerCase();
   const code = character.codePointAt(0) as number;
-  if (isWithin(code, 0x41, 0x5a)) return smallLetter(code);
-  if (isIgnored(code)) return "";
-  if (isSeparator(code)) return " ";
-  const line = FOLDED.find(([, letters]) => letters.includes(character));
-  if (line) return line[0];
-  const isGreekOrCyrillicCapital = isWithin(code, 0x391, 0x3a9) || isWithin(code, 0x410, 0x42f);
-  return isGreekOrCyrillicCapital ? smallLetter(code) : character;
+  const isAscii = code < 0x80;
+  if (isAscii) return " ";
+  if (code >= FIRST_SYLLABLE && code <= LAST_SYLLABLE) return lettersOfSyllable(code - FIRST_SYLLABLE);
+  const text = textInTable(code);
+  return text === KEPT ? character : text;
 }
 
-/** The small letter of a plain capital comes 32 positions later. */
-function smallLetter(code: number): string {
-  return String.fromCharCode(code + 32);
+function lettersOfSyllable(number: number): string {
+  const initial = Math.floor(number / ENDINGS / VOWELS);
+  const vowel = Math.floor(number / ENDINGS) % VOWELS;
+  const ending = number % ENDINGS;
+  const start = String.fromCharCode(FIRST_INITIAL + initial, FIRST_VOWEL + vowel);
+  return ending === 0 ? start : start + String.fromCharCode(FIRST_FINAL + ending - 1);
 }
 
-/** Returns true for the soft hyphen, and for an accent that follows its letter as a character of its own. */
-function isIgnored(code: number): boolean {
-  return code === 0xad || isWithin(code, 0x300, 0x36f);
+function textInTable(code: number): string {
+  const line = lineOf(code);
+  const texts = line.slice(line.indexOf(":") + 1).split(",");
+  // The last text of a line holds up to the next line.
+  return texts[Math.min(code - firstCodeOf(line), texts.length - 1)] as string;
 }
 
-/**
- * Returns true for the blocks of spaces, punctuation, symbols and emoji, and for half of a surrogate pair. ASCII letters
- * and digits are handled before.
- */
-function isSeparator(code: number): boolean {
-  if (code < 0x2000) return code <= 0xbf || code === 0xd7 || code === 0xf7;
-  return (
-    isWithin(code, 0x2000, 0x2bff) ||
-    isWithin(code, 0x3000, 0x3004) ||
-    isWithin(code, 0x3008, 0x3020) ||
-    isWithin(code, 0xd800, 0xdfff) ||
-    isWithin(code, 0xfe00, 0xfe0f) ||
-    code === 0xfeff ||
-    code === 0xfffd ||
-    isWithin(code, 0x1f000, 0x1faff)
-  );
+/** Returns the last line that begins at or before `code`, by a binary search. */
+function lineOf(code: number): string {
+  let found = 0;
+  let tooFar = LINES.length;
+  while (tooFar - found > 1) {
+    const middle = (found + tooFar) >> 1;
+    if (firstCodeOf(LINES[middle] as string) <= code) found = middle;
+    else tooFar = middle;
+  }
+  return LINES[found] as string;
 }
 
-function isWithin(code: number, first: number, last: number): boolean {
-  return first <= code && code <= last;
+function firstCodeOf(line: string): number {
+  return Number.parseInt(line, 16);
 }

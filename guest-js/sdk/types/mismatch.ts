@@ -52,9 +52,15 @@ export function reason(): string {
   // A path that is empty, or ends with the index of an array, names no field.
   const isField = !/(^|\.)\d*$/.test(path);
   if (value === undefined && isField) return `missing field \`${path}\``;
-  const shown = inspect(typeof value === "string" ? value.slice(0, SHOWN_CHARS_MAX) : value, 0);
+  const shown = show(value);
   const got = shown.length > SHOWN_CHARS_MAX ? `${shown.slice(0, SHOWN_CHARS_MAX)}...` : shown;
   return `expected ${expected}, but got ${got}${path === "" ? "" : `, in the field \`${path}\``}`;
+}
+
+function show(value: unknown): string {
+  // Parsing JSON gives a bigint for each large integer, although its sender has written no `n`.
+  if (typeof value === "bigint" && !Number.isSafeInteger(Number(value))) return `${value}`;
+  return inspect(typeof value === "string" ? value.slice(0, SHOWN_CHARS_MAX) : value, 0);
 }
 
 /** Returns the exception for the last mismatch, in a value that the module itself has made. */

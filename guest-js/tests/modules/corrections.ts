@@ -8,6 +8,7 @@ const visits = table("visits", sequence("ids"), Visit).index("byPhone", t.string
 });
 map("offsets", t.int(), t.u8());
 map("names", t.string(), t.u8());
+map("weights", t.string(), t.number());
 item("is-open", t.boolean());
 set("blocked", t.string());
 map("balances", t.uint(), t.uint(), { edits: false });

@@ -7,6 +7,9 @@ const visits = table("visits", t.u32(), Visit)
   .index("byDay", t.u32(), (visit) => visit.day, { totals: { sum: (visit) => visit.cents, ranges: true } })
   .index("byName", t.string(), (visit) => visit.name, { totals: true })
   .indexEach("byWord", t.string(), (visit) => words(visit.name), { totals: { ranges: true } });
+const payments = table("payments", t.u32(), Visit).index("byDay", t.u32(), (visit) => visit.day, {
+  totals: { sum: (visit) => visit.cents },
+});
 
 const DAYS = { gte: t.u32().optional(), lt: t.u32().optional() };
 
@@ -28,6 +31,15 @@ export default defineModule({
           }
         }
         return codes;
+      },
+    }),
+    /** Sets a row of the table whose totals have no ranges, and returns the sum of each day up to 2. */
+    pay: command({
+      args: { id: t.u32(), visit: Visit },
+      returns: t.array(t.string()),
+      handler(cx, { id, visit }) {
+        payments.set(cx, id, visit);
+        return [0, 1, 2].map((day) => `${payments.byDay.bigSum(cx, { eq: day })}`);
       },
     }),
     clear: command({ handler: (cx) => void visits.deleteRange(cx, {}, 10_000) }),

@@ -11,7 +11,7 @@
 //!
 //! Each probe decodes the whole value, so the search avoids repeating probes for similar objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
@@ -24,10 +24,10 @@ const PROBES_MAX: usize = 8;
 /// An object with more suspects than this is first tested for being a map, which takes a single probe.
 const SUSPECTS_MAX: usize = PROBES_MAX;
 
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
+pub(crate) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Decodes JSON, and encodes the value again. Returns `None` if either step fails.
-type Reread<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Reread<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The treatment of an unknown field that is `null`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +61,7 @@ pub(crate) fn find(
     reread: Reread<'_>,
     null: UnknownNull,
 ) -> Option<String> {
-    let mut search =
-        Search { sent, kept, reread, null, probed: BTreeMap::new(), is_struct: BTreeMap::new() };
+    let mut search = Search { sent, kept, reread, null, probes: Vec::new(), shapes: Vec::new() };
     let path = search.within(sent.trim(), kept)?;
     // Remove the leading dot.
     Some(path[1..].to_owned())
@@ -73,11 +72,23 @@ struct Search<'a> {
     kept: &'a str,
     reread: Reread<'a>,
     null: UnknownNull,
-    /// The probes so far, so that none is repeated. The key is a field's name with all field names of its object,
-    /// because such objects probably have the same type. The set has the samples of [`Search::register_probe`].
-    probed: BTreeMap<String, BTreeSet<String>>,
-    /// The results of [`Search::ignores_new_field`], by the field names of the object.
-    is_struct: BTreeMap<String, bool>,
+    /// The probes so far, so that none is repeated. Each has cost a whole decoding, so a list is fast enough.
+    probes: Vec<Probe>,
+    /// The results of [`Search::ignores_new_field`], each of which has cost a whole decoding too.
+    shapes: Vec<Shape>,
+}
+
+/// See [`Search::register_probe`].
+struct Probe {
+    /// The field's name with all field names of its object, because such objects probably have the same type.
+    field: String,
+    sample: String,
+}
+
+/// The objects that have the same field names.
+struct Shape {
+    names: String,
+    ignores_new_field: bool,
 }
 
 impl Search<'_> {
@@ -89,7 +100,9 @@ impl Search<'_> {
             return None;
         }
         if sent.starts_with('{') {
-            return self.within_object(sent, &fields_of(sent), &fields_of(kept));
+            let sent_fields = fields_of(sent.as_bytes()).unwrap_or_default();
+            let kept_fields = fields_of(kept.as_bytes()).unwrap_or_default();
+            return self.within_object(sent, &sent_fields, &kept_fields);
         }
         if !sent.starts_with('[') {
             return None;
@@ -152,21 +165,25 @@ impl Search<'_> {
     /// `sample` tells the probes of one field apart. For a field without a counterpart in `kept`, it is the sent value,
     /// so each new value is probed. For a field with one, it is empty, so the field is probed only once.
     fn register_probe(&mut self, field: String, sample: &str) -> bool {
-        let samples = self.probed.entry(field).or_default();
-        samples.len() < PROBES_MAX && samples.insert(sample.to_owned())
+        let earlier = || self.probes.iter().filter(|probe| probe.field == field);
+        if earlier().count() >= PROBES_MAX || earlier().any(|probe| probe.sample == sample) {
+            return false;
+        }
+        self.probes.push(Probe { field, sample: sample.to_owned() });
+        true
     }
 
     /// Returns true if an additional field in `object` changes nothing. A map would keep or refuse it.
     fn ignores_new_field(&mut self, object: &str, fields: &Fields<'_>) -> bool {
         let names = format!("{:?}", fields.keys());
-        if let Some(is_ignored) = self.is_struct.get(&names) {
-            return *is_ignored;
+        if let Some(shape) = self.shapes.iter().find(|shape| shape.names == names) {
+            return shape.ignores_new_field;
         }
         let opening_brace = &object[..1];
         // Insert a first field, whose name is a zero character.
         let with_new_field = format!(r#"{{"\u0000":{NONSENSE},"#);
         let is_ignored = self.is_unchanged(opening_brace, &with_new_field);
-        self.is_struct.insert(names, is_ignored);
+        self.shapes.push(Shape { names, ignores_new_field: is_ignored });
         is_ignored
     }
 
@@ -180,14 +197,17 @@ impl Search<'_> {
     }
 }
 
-/// Returns the fields of an object, and none for any other JSON.
-fn fields_of(json: &str) -> Fields<'_> {
-    serde_json::from_str(json).unwrap_or_default()
+/// Returns the fields of an object, and `None` for any other JSON.
+///
+/// Every module has the parser for bytes. `from_str` would add a second one.
+#[inline(never)]
+pub(crate) fn fields_of(json: &[u8]) -> Option<Fields<'_>> {
+    serde_json::from_slice(json).ok()
 }
 
 /// Returns the items of an array, and none for any other JSON.
 fn items_of(json: &str) -> Vec<&RawValue> {
-    serde_json::from_str(json).unwrap_or_default()
+    serde_json::from_slice(json.as_bytes()).unwrap_or_default()
 }
 
 /// Guesses what became of a value that may have been sent under an alias. Among the fields that only

@@ -144,7 +144,7 @@ pub trait Collection<M: Module>: Sealed {
         Ok(false)
     }
 
-    /// Returns the collection if its kind can carry out an operator's corrections.
+    /// Returns the collection if its kind can carry out an operator's corrections, and the module allows them.
     #[doc(hidden)]
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         None

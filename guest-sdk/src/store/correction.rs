@@ -6,14 +6,14 @@
 //!
 //! The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
 //! So the host sends each *meaning* of the text, and this file chooses one.
-
-use std::collections::BTreeMap;
+//!
+//! A module has a copy of each generic function for each of its types. So the checks work on bytes and JSON.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 
-use crate::codec::{Codec, Malformed, Raw, from_json, not_json};
+use crate::codec::dropped_fields::fields_of;
+use crate::codec::{Codec, Malformed, Raw};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Payload;
@@ -23,6 +23,7 @@ use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::row_versions::{RowVersions, split_version};
 use crate::store::sealed::Sealed as _;
 use crate::store::stored::key_types;
+use crate::store::stored_type::quoted;
 use crate::store::{Collection, Item, Job, JobState, Jobs, Key, Map, Name, Set, Table, TypedJobs};
 
 /// The response to a correction. Older libraries ignore the call, and respond with nothing.
@@ -66,6 +67,37 @@ pub(crate) struct KeyMeaning<'a> {
 pub trait Correctable<M: Module> {
     /// Checks the correction, and writes the row or starts the job.
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()>;
+
+    /// Returns `None` if the module forbids all corrections. Nothing refers to their code then, so the module lacks it.
+    fn if_allowed(&self) -> Option<&dyn Correctable<M>>
+    where
+        Self: Sized,
+    {
+        if M::ALLOWS_EDITS { Some(self) } else { None }
+    }
+}
+
+/// Decodes a stored row, and encodes it again. This gives it the newest version, and the current names of its fields.
+type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Result<Vec<u8>>;
+
+/// The rows of a table, map, set or item, without their types.
+struct UntypedRows<'a> {
+    name: Name,
+    versions: RowVersions,
+    /// See [`key_types`].
+    key_types: fn(&[u8]) -> Option<String>,
+    rewrite: Rewrite<'a>,
+    /// Is [`check_partition`] if the module can have partitions.
+    check_partition: Option<PartitionCheck>,
+}
+
+type PartitionCheck = fn(&ReadContext<'_>, Option<&str>) -> Result<()>;
+
+/// A change of a row whose types are not checked yet.
+struct UntypedChange {
+    stored_key: Vec<u8>,
+    /// `None` deletes the row.
+    json: Option<String>,
 }
 
 struct StoredRow {
@@ -82,7 +114,7 @@ struct RowChange<K, V> {
 
 /// Returns true if operators may correct a collection.
 pub(crate) fn allows_edits<M: Module>(collection: &dyn Collection<M>) -> bool {
-    M::ALLOWS_EDITS && collection.declaration().allows_edits && collection.correctable().is_some()
+    collection.declaration().allows_edits && collection.correctable().is_some()
 }
 
 /// Passes a correction to its collection, and returns the response.
@@ -91,11 +123,15 @@ pub(crate) fn run<M: Module>(
     correction: &Correction<'_>,
 ) -> Result<Vec<u8>> {
     let name = &correction.collection;
+    let forbidden_by_author = || forbidden(format!("the module forbids corrections of {name}"));
+    if !M::ALLOWS_EDITS {
+        return Err(forbidden_by_author());
+    }
     for collection in M::COLLECTIONS.iter().filter(|collection| collection.name() == name) {
         // Timers may have the same name as a map.
         let Some(correctable) = collection.correctable() else { continue };
         if !allows_edits(*collection) {
-            return Err(forbidden(format!("the module forbids corrections of {name}")));
+            return Err(forbidden_by_author());
         }
         correctable.correct(cx, correction)?;
         return Ok(CONFIRMATION.to_vec());
@@ -106,10 +142,30 @@ pub(crate) fn run<M: Module>(
 impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
         let RowChange { key, value } = check_change::<K, V, C, M>(cx, &self.entries, correction)?;
-        match value {
-            Some(value) => self.insert(cx, &key, &value),
-            None => self.remove(cx, &key),
+        let Some(value) = value else { return self.remove(cx, &key) };
+        self.check_unique_for_operator(cx, &key, &value)?;
+        self.insert(cx, &key, &value)
+    }
+}
+
+impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
+    /// Fails if another row has the same field in a unique index, and names that row. The error of [`Table::insert`]
+    /// does not name it, because clients see that error.
+    fn check_unique_for_operator(&self, cx: &ReadContext<'_>, key: &K, value: &V) -> Result<()> {
+        let name = self.entries.name();
+        let stored_key = name.key(key);
+        let row_key = name.strip(&stored_key).unwrap_or_default();
+        for index in self.indexes {
+            for entry in index.entries(row_key, value) {
+                // `insert` reports any other problem of the entry.
+                let Ok(Some(duplicate)) = entry.refused_duplicate(cx.store()) else { continue };
+                let Some(other_key) = index.row_key(&duplicate) else { continue };
+                let other_row = self.row_text(&[name.prefix().as_slice(), other_key].concat());
+                let text = format!("the row {other_row} has the same field in {}", entry.index);
+                return Err(Error::reserved(Error::NOT_UNIQUE, text));
+            }
         }
+        Ok(())
     }
 }
 
@@ -159,7 +215,32 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
     rows: &Map<K, V, C>,
     correction: &Correction<'_>,
 ) -> Result<RowChange<K, V>> {
-    let name = rows.name();
+    let has_partitions = const { M::__MESSAGING.is_some() };
+    let untyped = UntypedRows {
+        name: rows.name(),
+        versions: rows.versions,
+        key_types: key_types::<K>,
+        rewrite: &|stored: &[u8]| C::encode(&rows.decode(stored)?),
+        check_partition: if has_partitions {
+            Some(check_partition as PartitionCheck)
+        } else {
+            None
+        },
+    };
+    let UntypedChange { stored_key, json } = check_untyped_change(cx, &untyped, correction)?;
+    let value = json.map(|json| C::__from_operator(&json)).transpose();
+    let value = value.map_err(|malformed| Error::malformed_payload("value", &malformed))?;
+    Ok(RowChange { key: rows.name().decode_key(&stored_key)?, value })
+}
+
+/// Makes the checks that are the same for all types.
+#[inline(never)]
+fn check_untyped_change(
+    cx: &ReadContext<'_>,
+    rows: &UntypedRows<'_>,
+    correction: &Correction<'_>,
+) -> Result<UntypedChange> {
+    let name = rows.name;
     if correction.action == Action::Retry {
         return Err(forbidden(format!("{} has no jobs", name.0)));
     }
@@ -168,28 +249,25 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
 
     let stored_key = match &row {
         Some(row) => row.key.clone(),
-        None if correction.action == Action::Set => new_key(name, correction, key_types::<K>)?,
+        None if correction.action == Action::Set => new_key(name, correction, rows.key_types)?,
         None => return Err(name.no_row()),
     };
-    let has_partitions = const { M::__MESSAGING.is_some() };
     // Each partition has its own value of an item.
     let is_item = stored_key == name.prefix();
-    if has_partitions && row.is_none() && !is_item {
-        check_partition(cx, correction.partition_key.as_deref())?;
+    let needs_partition_key = row.is_none() && !is_item;
+    if needs_partition_key && let Some(check) = rows.check_partition {
+        check(cx, correction.partition_key.as_deref())?;
     }
 
     let json = match (correction.action, &row) {
         (Action::Delete, _) => None,
         (Action::Patch, Some(row)) => {
-            // Encoding the row again gives it the newest version, and the current names of its fields.
-            let old_json = C::encode(&rows.decode(&row.value)?)?;
+            let old_json = (rows.rewrite)(&row.value)?;
             Some(patched(name, &old_json, &correction.value)?)
         }
         _ => Some(correction.value.clone()),
     };
-    let value = json.map(|json| C::__from_operator(&json)).transpose();
-    let value = value.map_err(|malformed| Error::malformed_payload("value", &malformed))?;
-    Ok(RowChange { key: name.decode_key(&stored_key)?, value })
+    Ok(UntypedChange { stored_key, json })
 }
 
 /// Returns the row of the first meaning that has one, as `quorate data get` does.
@@ -262,14 +340,19 @@ fn check_partition(cx: &ReadContext<'_>, partition_key: Option<&str>) -> Result<
 
 /// Returns the JSON of a row in which the fields of `patch` replace the old ones. Numbers keep their digits.
 fn patched(name: Name, row: &[u8], patch: &str) -> Result<String> {
-    type Fields = BTreeMap<String, Box<RawValue>>;
     let refused = |problem: String| Error::malformed_payload("patch", &Malformed::new(problem));
-    let mut fields: Fields = from_json(row)
-        .map_err(|_| refused(format!("this value of {} is not a JSON object", name.0)))?;
-    let changes: Fields =
-        from_json(patch.as_bytes()).map_err(|_| refused("expected a JSON object".to_owned()))?;
-    fields.extend(changes);
-    serde_json::to_string(&fields).map_err(|error| not_json(&error))
+    let mut fields = fields_of(row)
+        .ok_or_else(|| refused(format!("this value of {} is not a JSON object", name.0)))?;
+    let changes =
+        fields_of(patch.as_bytes()).ok_or_else(|| refused("expected a JSON object".to_owned()))?;
+    for (field, value) in &changes {
+        fields.insert(field.clone(), *value);
+    }
+    let mut members = Vec::new();
+    for (field, value) in &fields {
+        members.push(format!("{}:{}", quoted(field), value.get()));
+    }
+    Ok(format!("{{{}}}", members.join(",")))
 }
 
 /// Gives a failed job one more attempt.

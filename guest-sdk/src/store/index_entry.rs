@@ -74,20 +74,24 @@ impl IndexEntry {
 
     /// Fails if the index refuses duplicates, and another row has the same field.
     fn check_unique(&self, store: Store<'_>) -> Result<()> {
-        let Some(field) = self.unique_field() else { return Ok(()) };
-        if self.note_key().is_some() {
-            // A staged index accepts the duplicate, and keeps a note.
-            return Ok(());
-        }
-        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
-        let max_bytes = 0;
-        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
-        let is_free_or_own = found.iter().all(|(stored, _)| *stored == self.stored);
-        if is_free_or_own {
+        if self.refused_duplicate(store)?.is_none() {
             return Ok(());
         }
         let message = format!("another entry has the same field in {}", self.index);
         Err(Error::reserved(Error::NOT_UNIQUE, message))
+    }
+
+    /// Returns the stored key of another row's entry with the same field, if the index refuses duplicates.
+    pub(super) fn refused_duplicate(&self, store: Store<'_>) -> Result<Option<Vec<u8>>> {
+        let Some(field) = self.unique_field() else { return Ok(None) };
+        if self.note_key().is_some() {
+            // A staged index accepts the duplicate, and keeps a note.
+            return Ok(None);
+        }
+        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
+        let max_bytes = 0;
+        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
+        Ok(found.into_iter().map(|(stored, _)| stored).find(|stored| *stored != self.stored))
     }
 
     /// Returns true if the index has this entry, with the right amount.

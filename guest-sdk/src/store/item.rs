@@ -118,7 +118,7 @@ impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
-        Some(self)
+        Correctable::<M>::if_allowed(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

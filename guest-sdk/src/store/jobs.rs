@@ -322,7 +322,7 @@ where
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
-        Some(self)
+        Correctable::<M>::if_allowed(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

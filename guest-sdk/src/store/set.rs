@@ -212,7 +212,7 @@ impl<K: Key, M: Module> Collection<M> for Set<K> {
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
-        Some(self)
+        Correctable::<M>::if_allowed(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

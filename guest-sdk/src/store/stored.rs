@@ -204,8 +204,13 @@ fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
 /// Returns the types of the fields of an encoded key, such as `string,u32`, or `None` if it is not a `K`. A timestamp
 /// counts as a `u64`, because operators write it as one.
 pub fn key_types<K: Key>(key: &[u8]) -> Option<String> {
-    let types: Vec<_> = fields_of::<K>(key)?.iter().map(|field| field.kind).collect();
-    Some(types.join(",").replace("timestamp", "u64"))
+    Some(types_for_operators(&fields_of::<K>(key)?))
+}
+
+#[inline(never)]
+fn types_for_operators(fields: &[KeyField]) -> String {
+    let kind = |field: &KeyField| if field.kind == "timestamp" { "u64" } else { field.kind };
+    fields.iter().map(kind).collect::<Vec<_>>().join(",")
 }
 
 /// Shows several fields as a tuple, and a single one as it is.

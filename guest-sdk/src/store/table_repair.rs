@@ -318,7 +318,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
-        Some(self)
+        Correctable::<M>::if_allowed(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

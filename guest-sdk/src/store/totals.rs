@@ -17,6 +17,8 @@
 //! field     a  b  c   d   e    f    g
 //! ```
 //!
+//! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
+//!
 //! The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
 
 use std::ops::{Add, Sub};
@@ -36,9 +38,13 @@ const BITS_PER_LEVEL: u32 = 3;
 /// An amount fits `i64` or `u64`, so no sum can overflow 128 bits.
 const AMOUNT_MIN: i128 = i64::MIN as i128;
 const AMOUNT_MAX: i128 = u64::MAX as i128;
-/// Limits of one scan.
-const SCAN_NODES: u32 = 256;
-const SCAN_BYTES: usize = 4 << 10;
+/// Limits of one scan. This many nodes nearly always include one that also has a node on the next level.
+const SCAN_NODES: u32 = 24;
+const SCAN_BYTES: usize = 6 << 10;
+/// In the result of a scan, two lengths precede each key and value.
+const LENGTHS_BYTES: usize = 8;
+/// The largest node in the result of a scan. Its value has fewer than 100 bytes.
+const NODE_BYTES_MAX: usize = LENGTHS_BYTES + KEY_BYTES_MAX + 100;
 /// A field of up to this length fits into the key of a node, whatever the name of its index.
 const SHORT_FIELD_BYTES: usize = KEY_BYTES_MAX / 2;
 
@@ -157,7 +163,15 @@ impl Sub for Total {
 
 struct Node {
     field: Vec<u8>,
-    total: Total,
+    /// The encoded [`Total`]. A scan may return more nodes than are needed, so it does not decode them.
+    value: Vec<u8>,
+}
+
+/// The first nodes of a level in a range.
+struct Batch {
+    nodes: Vec<Node>,
+    /// True if the range has no further node on this level.
+    is_complete: bool,
 }
 
 /// The encoded fields in `[start, end)`.
@@ -191,35 +205,37 @@ impl StoredTotals<'_> {
         let end = self.index.strip(&bounds.end);
         check_key(&self.key(0, start))?;
         check_key(&self.key(0, end.unwrap_or_default()))?;
-        let follows_node = start.is_empty();
-        Ok(self.of_range(TOP_LEVEL, FieldRange { start, end }, follows_node))
+        Ok(self.of_range(FieldRange { start, end }))
     }
 
-    /// Adds up the nodes of `level` in the range, and leaves both edges of the range to the lower levels. It reads no
-    /// key outside of the range, so a live query does not run again for distant fields.
+    /// Adds up the range from left to right, with about one scan for each level on the way up, and one on the way down.
     ///
-    /// `follows_node` says that the range begins just after a node of this level, or at the start of the index.
-    /// Otherwise the first node may also cover fields before the range.
-    fn of_range(self, level: u8, range: FieldRange<'_>, follows_node: bool) -> Total {
-        if range.end.is_some_and(|end| end <= range.start) {
-            return Total::default();
+    /// The nodes that follow a node cover only later fields. So after a field, the walk may go on at any level up to the
+    /// field's height. It climbs while the range has many more nodes, and descends when a level has no more in the
+    /// range. All nodes that it reads cover only fields in the range, so a live query does not run again for others.
+    fn of_range(self, range: FieldRange<'_>) -> Total {
+        let mut total = Total::default();
+        let mut start = range.start.to_vec();
+        // No node covers a field before the start of the index.
+        let mut level = if start.is_empty() { TOP_LEVEL } else { 0 };
+        loop {
+            let batch = self.batch(level, FieldRange { start: &start, ..range });
+            let mut next_level = level;
+            for node in batch.nodes {
+                total = total + self.decode(&node.value);
+                if !batch.is_complete {
+                    next_level = level.max(self.height(&node.field));
+                }
+                start = after(node.field);
+                if next_level > level {
+                    break;
+                }
+            }
+            if batch.is_complete && level == 0 {
+                return total;
+            }
+            level = if batch.is_complete { level - 1 } else { next_level };
         }
-        let nodes = self.nodes(level, range);
-        if level == 0 {
-            return total_of(&nodes);
-        }
-        let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
-            return self.of_range(level - 1, range, follows_node);
-        };
-        let left_edge = if follows_node {
-            first.total
-        } else {
-            let end = after(first.field.clone());
-            self.of_range(level - 1, FieldRange { end: Some(&end), ..range }, false)
-        };
-        let start = after(last.field.clone());
-        let right_edge = self.of_range(level - 1, FieldRange { start: &start, ..range }, true);
-        left_edge + total_of(&nodes[1..]) + right_edge
     }
 
     /// Stores an entry of the index, or deletes it for `None`. The totals change by the difference to the stored entry.
@@ -269,12 +285,13 @@ impl StoredTotals<'_> {
             // If no node of this level covers the field, no higher one does.
             let Some(covering) = self.first_node_from(level, field) else { break };
             let key = self.key(level, &covering.field);
+            let changed = self.decode(&covering.value) + change;
             if is_gone && covering.field == field {
                 // The next node takes over the other fields that this node has covered.
                 self.host.delete(&key);
-                self.change_covering_node(level, field, covering.total + change);
+                self.change_covering_node(level, field, changed);
             } else {
-                self.put(&key, covering.total + change);
+                self.put(&key, changed);
             }
         }
     }
@@ -285,19 +302,18 @@ impl StoredTotals<'_> {
         let previous = self.scan(level, earlier, Order::Descending, 1).pop();
         let start = previous.map(|node| after(node.field)).unwrap_or_default();
         let end = after(field.to_vec());
-        let covered = self.nodes(level - 1, FieldRange { start: &start, end: Some(&end) });
-        let total = total_of(&covered);
+        let total = self.of_level(level - 1, FieldRange { start: &start, end: Some(&end) });
         self.change_covering_node(level, field, change - total);
         self.put(&self.key(level, field), total);
     }
 
     fn change_covering_node(self, level: u8, field: &[u8], change: Total) {
         if let Some(node) = self.first_node_from(level, field) {
-            self.put(&self.key(level, &node.field), node.total + change);
+            self.put(&self.key(level, &node.field), self.decode(&node.value) + change);
         }
     }
 
-    /// Returns the highest level at which a field has a node. The hash is FNV-1a of the index's name and the field,
+    /// Returns the height of a field. The hash is FNV-1a of the index's name and the field,
     /// mixed by the last step of MurmurHash3.
     fn height(self, field: &[u8]) -> u8 {
         let mut hash = 0x811c_9dc5_u32;
@@ -314,18 +330,33 @@ impl StoredTotals<'_> {
         self.scan(level, FieldRange { start: field, end: None }, Order::Ascending, 1).pop()
     }
 
-    /// Returns all nodes of a level in the range.
-    fn nodes(self, level: u8, range: FieldRange<'_>) -> Vec<Node> {
-        let mut nodes = Vec::new();
+    /// Adds up all nodes of a level in the range.
+    fn of_level(self, level: u8, range: FieldRange<'_>) -> Total {
+        let mut total = Total::default();
         let mut start = range.start.to_vec();
-        while range.end.is_none_or(|end| start.as_slice() < end) {
-            let rest = FieldRange { start: &start, ..range };
-            let batch = self.scan(level, rest, Order::Ascending, SCAN_NODES);
-            let Some(last) = batch.last() else { break };
-            start = after(last.field.clone());
-            nodes.extend(batch);
+        loop {
+            let batch = self.batch(level, FieldRange { start: &start, ..range });
+            for node in batch.nodes {
+                total = total + self.decode(&node.value);
+                start = after(node.field);
+            }
+            if batch.is_complete {
+                return total;
+            }
         }
-        nodes
+    }
+
+    fn batch(self, level: u8, range: FieldRange<'_>) -> Batch {
+        if range.end.is_some_and(|end| end <= range.start) {
+            return Batch { nodes: Vec::new(), is_complete: true };
+        }
+        let nodes = self.scan(level, range, Order::Ascending, SCAN_NODES);
+        // A scan stops before the end of its range only at one of its limits.
+        let extra_bytes = LENGTHS_BYTES + self.key(level, &[]).len();
+        let bytes_of = |node: &Node| extra_bytes + node.field.len() + node.value.len();
+        let bytes: usize = nodes.iter().map(bytes_of).sum();
+        let is_complete = nodes.len() < SCAN_NODES as usize && bytes + NODE_BYTES_MAX <= SCAN_BYTES;
+        Batch { nodes, is_complete }
     }
 
     fn scan(self, level: u8, range: FieldRange<'_>, order: Order, limit: u32) -> Vec<Node> {
@@ -339,7 +370,7 @@ impl StoredTotals<'_> {
         let found = self.host.scan(keys, order, Parts::KeysAndValues, limit, SCAN_BYTES);
         let to_node = |(mut key, value): Entry| {
             key.drain(..prefix.len());
-            Node { field: key, total: self.decode(&value) }
+            Node { field: key, value }
         };
         found.into_iter().map(to_node).collect()
     }
@@ -364,8 +395,4 @@ impl StoredTotals<'_> {
         Total::decode(value)
             .unwrap_or_else(|| panic!("the totals of the index {} are damaged", self.index.0))
     }
-}
-
-fn total_of(nodes: &[Node]) -> Total {
-    nodes.iter().fold(Total::default(), |total, node| total + node.total)
 }

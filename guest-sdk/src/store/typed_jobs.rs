@@ -413,7 +413,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
-        Some(self)
+        Correctable::<M>::if_allowed(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

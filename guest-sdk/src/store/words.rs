@@ -1,67 +1,32 @@
 //! Splits a text into words for a search, and *folds* their letters: each becomes a small letter without accents.
 //!
 //! Indexes store these words, so the rules must never change, and `words.ts` of the library for TypeScript must have
-//! the same ones. That is why they use their own table, and nothing that depends on a version of Unicode.
+//! the same ones. That is why they use their own table, and not the version of Unicode that the compiler has.
+//! `tools/word_table.py` has the rules, and explains the table.
+
+use std::ops::RangeInclusive;
+
+use crate::store::word_table::LINES;
 
 /// A longer word is cut, so that it fits into a key.
 const WORD_CHARS_MAX: usize = 64;
+/// In the table, this text stands for the character itself.
+const KEPT: &str = "=";
 
-/// Each line has a folded text, and the letters that become this text.
-const FOLDED: &[(&str, &str)] = &[
-    ("a", "ÀÁÂÃÄÅàáâãäåĀāĂăĄąǍǎẠạẢảẤấẦầẨẩẪẫẬậẮắẰằẲẳẴẵẶặ"),
-    ("ae", "Ææ"),
-    ("c", "ÇçĆćĈĉĊċČč"),
-    ("d", "ÐðĎďĐđ"),
-    ("e", "ÈÉÊËèéêëĒēĔĕĖėĘęĚěƏəẸẹẺẻẼẽẾếỀềỂểỄễỆệ"),
-    ("g", "ĜĝĞğĠġĢģ"),
-    ("h", "ĤĥĦħ"),
-    ("i", "ÌÍÎÏìíîïĨĩĪīĬĭĮįİıǏǐỈỉỊị"),
-    ("ij", "Ĳĳ"),
-    ("j", "Ĵĵ"),
-    ("k", "Ķķĸ"),
-    ("l", "ĹĺĻļĽľĿŀŁł"),
-    ("n", "ÑñŃńŅņŇňŉŊŋ"),
-    ("o", "ÒÓÔÕÖØòóôõöøŌōŎŏŐőƠơǑǒỌọỎỏỐốỒồỔổỖỗỘộỚớỜờỞởỠỡỢợ"),
-    ("oe", "Œœ"),
-    ("r", "ŔŕŖŗŘř"),
-    ("s", "ŚśŜŝŞşŠšſȘș"),
-    ("ss", "ßẞ"),
-    ("t", "ŢţŤťŦŧȚț"),
-    ("th", "Þþ"),
-    ("u", "ÙÚÛÜùúûüŨũŪūŬŭŮůŰűŲųƯưǓǔǕǖǗǘǙǚǛǜỤụỦủỨứỪừỬửỮữỰự"),
-    ("w", "Ŵŵ"),
-    ("y", "ÝýÿŶŷŸỲỳỴỵỶỷỸỹ"),
-    ("z", "ŹźŻżŽž"),
-    ("α", "Άά"),
-    ("ε", "Έέ"),
-    ("η", "Ήή"),
-    ("ι", "ΊΐΪίϊ"),
-    ("ο", "Όό"),
-    ("σ", "ς"),
-    ("υ", "ΎΫΰϋύ"),
-    ("ω", "Ώώ"),
-    ("г", "Ѓѓ"),
-    ("е", "ЀЁѐё"),
-    ("и", "ЍЙйѝ"),
-    ("к", "Ќќ"),
-    ("у", "Ўў"),
-    ("ђ", "Ђ"),
-    ("є", "Є"),
-    ("ѕ", "Ѕ"),
-    ("і", "ІЇї"),
-    ("ј", "Ј"),
-    ("љ", "Љ"),
-    ("њ", "Њ"),
-    ("ћ", "Ћ"),
-    ("џ", "Џ"),
-    ("ґ", "Ґ"),
-];
+/// Unicode numbers the Hangul syllables by their letters: an initial consonant, a vowel, and perhaps a final consonant.
+const SYLLABLES: RangeInclusive<u32> = 0xac00..=0xd7a3;
+const FIRST_INITIAL: u32 = 0x1100;
+const FIRST_VOWEL: u32 = 0x1161;
+const FIRST_FINAL: u32 = 0x11a8;
+const VOWELS: u32 = 21;
+/// Ending 0 has no final consonant.
+const ENDINGS: u32 = 28;
 
 /// Returns the words of a text, in small letters and without accents. Use it for the fields of an index, and for the
 /// text that a user searches.
 ///
-/// It folds Latin, Greek and Cyrillic letters, and keeps other scripts as they are. Spaces, punctuation and symbols
-/// separate words. A word is cut after 64 characters.
+/// This holds for all scripts. Ligatures and wide letters become plain ones, and invisible characters are dropped.
+/// Spaces, punctuation and symbols separate words. A word is cut after 64 characters.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -88,35 +53,36 @@ pub fn words(text: &str) -> Vec<String> {
 
 /// Appends the folded character, or a space for a separator.
 fn push_folded(folded: &mut String, character: char) {
+    let code = u32::from(character);
     if character.is_ascii_alphanumeric() {
         folded.push(character.to_ascii_lowercase());
-    } else if is_ignored(character) {
-        // The word continues.
-    } else if is_separator(character) {
+    } else if character.is_ascii() {
         folded.push(' ');
-    } else if let Some((text, _)) = FOLDED.iter().find(|(_, letters)| letters.contains(character)) {
-        folded.push_str(text);
+    } else if SYLLABLES.contains(&code) {
+        push_letters_of_syllable(folded, code - *SYLLABLES.start());
     } else {
-        folded.push(small_letter(character));
+        match text_in_table(code) {
+            KEPT => folded.push(character),
+            text => folded.push_str(text),
+        }
     }
 }
 
-/// Returns true for the soft hyphen, and for an accent that follows its letter as a character of its own.
-fn is_ignored(character: char) -> bool {
-    matches!(u32::from(character), 0xad | 0x300..=0x36f)
+fn push_letters_of_syllable(folded: &mut String, number: u32) {
+    let initial = number / ENDINGS / VOWELS;
+    let vowel = number / ENDINGS % VOWELS;
+    let ending = number % ENDINGS;
+    folded.extend(char::from_u32(FIRST_INITIAL + initial));
+    folded.extend(char::from_u32(FIRST_VOWEL + vowel));
+    if ending > 0 {
+        folded.extend(char::from_u32(FIRST_FINAL + ending - 1));
+    }
 }
 
-/// Returns true for the blocks of spaces, punctuation, symbols and emoji. ASCII letters and digits are handled before.
-fn is_separator(character: char) -> bool {
-    matches!(
-        u32::from(character),
-        0..=0xbf | 0xd7 | 0xf7 | 0x2000..=0x2bff | 0x3000..=0x3004 | 0x3008..=0x3020 | 0xfe00..=0xfe0f | 0xfeff | 0xfffd | 0x1f000..=0x1faff
-    )
-}
-
-/// Converts the plain capitals of Greek and Cyrillic, whose small letters come 32 positions later.
-fn small_letter(character: char) -> char {
-    let code = u32::from(character);
-    let is_capital = matches!(code, 0x391..=0x3a9 | 0x410..=0x42f);
-    if is_capital { char::from_u32(code + 32).unwrap_or(character) } else { character }
+fn text_in_table(code: u32) -> &'static str {
+    let next_line = LINES.partition_point(|(first_code, _)| *first_code <= code);
+    let (first_code, texts) = LINES[next_line - 1];
+    let position = (code - first_code) as usize;
+    // The last text of a line holds up to the next line.
+    texts.split(',').take(position + 1).last().unwrap_or_default()
 }

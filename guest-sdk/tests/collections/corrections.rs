@@ -127,6 +127,7 @@ fn wrong_correction_is_refused_with_its_cause() {
     for (patch, cause) in [
         (r#"{"phone":7}"#, "expected a string"),
         (r#"{"room":256}"#, "256"),
+        (r#"{"room":3.0000000000000001}"#, "expected u8"),
         (r#"{"rom":1}"#, "unknown field `rom`"),
         (r#"{"rom":null}"#, "unknown field `rom`"),
         ("[1]", "expected a JSON object"),
@@ -134,7 +135,8 @@ fn wrong_correction_is_refused_with_its_cause() {
         let result = sim.as_operator().patch("visits", &1_u64, patch);
         assert_refused(result, Error::MALFORMED_PAYLOAD, cause);
     }
-    assert_refused(sim.as_operator().set("visits", &2_u64, ANN), Error::NOT_UNIQUE, "by-phone");
+    let result = sim.as_operator().set("visits", &2_u64, ANN);
+    assert_refused(result, Error::NOT_UNIQUE, "the row 1 has the same field in by-phone");
     // The bytes of this key could be read as a different `i64`.
     let result = sim.as_operator().set("offsets", &17_u64, "1");
     assert_refused(result, Error::MALFORMED_PAYLOAD, "type of the keys");

@@ -201,6 +201,25 @@ fn words_are_folded_as_in_typescript() {
 }
 
 #[test]
+fn folding_of_each_character_is_frozen_and_the_same_as_in_typescript() {
+    let mut checksum = 0_u32;
+    for character in '\0'..'\u{30000}' {
+        for folded in words(&format!("a{character}a")).join(" ").chars() {
+            checksum = checksum.wrapping_mul(31).wrapping_add(u32::from(folded));
+        }
+    }
+    assert_eq!(checksum, 1_828_214_456);
+}
+
+#[test]
+fn totals_include_all_fields_if_their_length_ends_a_scan_early() {
+    let start = "𠮷".repeat(63);
+    let visits = ('\u{4e00}'..'\u{4e64}').map(|last| Some(named(&format!("{start}{last}"))));
+    let mut sim = clinic((0..).zip(visits).collect());
+    assert_eq!(sim.count_words("𠮷"), Ok(100));
+}
+
+#[test]
 fn totals_have_the_bytes_of_the_library_for_typescript() {
     let state = clinic(numbered(300)).state();
     let stored = |key: &[u8]| String::from_utf8(state[key].clone()).unwrap();

@@ -1,12 +1,14 @@
 //! The JSON of `POST /v1/data/corrections`, with which an operator changes one row, or has a failed job tried again.
 //!
 //! This file checks the form of a request. The module checks its content, because only the module knows its types.
+//! But the module accepts any number as a time, so this file also looks for a time in a wrong unit.
 
 use quorate_core::correction::{Action, Correction};
+use quorate_upgrade::declared::Declared;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::{ValueFormat, data, text};
+use crate::{SuspectTime, ValueFormat, data, text};
 
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// A stored key has at most 1024 bytes, and each takes at most six characters, as in `\u0000`.
@@ -87,6 +89,43 @@ impl CorrectionRequest {
         })
     }
 
+    /// Checks the times that the correction would store in `collection`.
+    ///
+    /// # Errors
+    /// If a time is a number that looks like seconds, milliseconds or nanoseconds.
+    pub fn check_times(&self, collection: &Declared) -> Result<(), String> {
+        let creates_row = self.action == CorrectionAction::Set && self.seen.is_none();
+        if creates_row && let Some(time) = self.suspect_time_in_key(collection) {
+            let meant = time.meant_micros();
+            return Err(format!("{time}. Write {meant}, or add u64 to the number if it is right"));
+        }
+        if let Some(time) = self.suspect_time_in_value(collection) {
+            let meant = time.meant();
+            return Err(format!("{time}. Write the time as a string, such as \"{meant}\""));
+        }
+        Ok(())
+    }
+
+    fn suspect_time_in_key(&self, collection: &Declared) -> Option<SuspectTime> {
+        let types = collection.key.as_ref()?;
+        let parts: Vec<&str> = self.key.as_ref()?.split(',').collect();
+        // If a string in the key has a comma, the parts do not match the types.
+        if parts.len() != types.len() {
+            return None;
+        }
+        let mut times = parts.iter().zip(types).filter(|(_, name)| name.as_str() == "timestamp");
+        times.find_map(|(part, _)| SuspectTime::new("key".to_owned(), part.parse().ok()?))
+    }
+
+    fn suspect_time_in_value(&self, collection: &Declared) -> Option<SuspectTime> {
+        let value: serde_json::Value = serde_json::from_str(self.value.as_ref()?).ok()?;
+        collection.row_type.timestamps(&value).into_iter().find_map(|time| {
+            let is_whole_row = time.field_path.is_empty();
+            let place = if is_whole_row { collection.name.clone() } else { time.field_path };
+            SuspectTime::new(place, time.micros)
+        })
+    }
+
     fn check_key(&self) -> Result<(), String> {
         let key = self.key.as_deref().unwrap_or_default();
         if key.len() > KEY_TEXT_BYTES_MAX {
@@ -131,10 +170,14 @@ mod tests {
 
     use super::*;
 
-    fn correction(mut request: Value) -> Result<Correction, String> {
+    fn complete(mut request: Value) -> CorrectionRequest {
         request["idempotency-key"] = json!("k");
         request["collection"] = json!("visits");
-        serde_json::from_value::<CorrectionRequest>(request).unwrap().to_correction()
+        serde_json::from_value(request).unwrap()
+    }
+
+    fn correction(request: Value) -> Result<Correction, String> {
+        complete(request).to_correction()
     }
 
     fn types_of(key: Option<&str>) -> Vec<String> {
@@ -150,6 +193,27 @@ mod tests {
         assert_eq!(types_of(Some("0b1c2d3e-4f50-4162-8374-8596a7b8c9da")), ["uuid", "string"]);
         // A forgotten key must not mean the empty string.
         assert_eq!(types_of(None), [""]);
+    }
+
+    #[test]
+    fn time_in_a_wrong_unit_is_refused() {
+        let visits = Declared {
+            key: Some(vec!["u64".to_owned(), "timestamp".to_owned()]),
+            row_type: serde_json::from_value(json!({"fields": [[["at"], "timestamp"]]})).unwrap(),
+            ..Declared::default()
+        };
+        let set = |key: &str, at: Value| {
+            let value = json!({"at": at}).to_string();
+            complete(json!({"action": "set", "key": key, "value": value})).check_times(&visits)
+        };
+        let refusal = set("1,1", json!(1_700_000_000_000_u64)).unwrap_err();
+        assert!(refusal.contains("`at` looks like milliseconds"), "{refusal}");
+        assert!(refusal.contains("2023-11-14T22:13:20"), "{refusal}");
+        let refusal = set("1,1700000000", json!(0)).unwrap_err();
+        assert!(refusal.contains("Write 1700000000000000,"), "{refusal}");
+
+        assert_eq!(set("1700000000,1", json!(1_700_000_000_000_000_u64)), Ok(()));
+        assert_eq!(set("1,1700000000u64", json!("1970-01-20T16:13:20Z")), Ok(()));
     }
 
     #[test]

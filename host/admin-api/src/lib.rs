@@ -25,6 +25,7 @@ mod sessions;
 mod snapshots;
 mod status;
 mod text;
+mod time_units;
 
 use std::fmt;
 
@@ -44,6 +45,7 @@ pub use sessions::*;
 pub use snapshots::*;
 pub use status::*;
 pub use text::rfc3339;
+pub use time_units::SuspectTime;
 
 /// Displays each variant of these enums as its name in JSON.
 macro_rules! display_as_in_json {

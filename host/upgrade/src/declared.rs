@@ -9,6 +9,7 @@ use quorate_core::state::{Fault, StateView};
 use serde::{Deserialize, Serialize};
 
 use crate::description::{Collection, Member, Type};
+use crate::timestamps::RowType;
 use crate::version::Version;
 
 /// A collection, an index, or a kind of timers.
@@ -29,6 +30,8 @@ pub struct Declared {
     pub is_editable: bool,
     /// Empty unless the values are objects in JSON.
     pub columns: Vec<Column>,
+    /// The type in which rows are written.
+    pub row_type: RowType,
     /// Only an index has this.
     pub index: Option<IndexOptions>,
 }
@@ -83,6 +86,7 @@ fn declared(collection: &Collection) -> Declared {
         version: collection.version(),
         is_editable: collection.edits,
         columns,
+        row_type: RowType(collection.value.clone()),
         index: collection.index.clone(),
     }
 }

@@ -7,13 +7,14 @@
 // explains the figures and the options.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
+import { copyFileSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 
 /** The rows of the small table for reads, and of each table for writes. */
@@ -22,6 +23,13 @@ const SMALL_ROWS = 10_000;
 const ROWS_PER_COMMAND = 100;
 const RANGES_PER_QUERY = 40;
 const READ_ROUNDS = 15;
+/** A whole query is timed alone, so it needs more rounds. */
+const QUERY_ROUNDS = 201;
+/** A node counts as idle after this time with hardly any CPU time. */
+const IDLE_MS = 10_000;
+/** In ticks of 10 ms, so this is 5 % of one core. */
+const IDLE_TICKS_MAX = 50;
+const IDLE_ATTEMPTS = 30;
 const WRITE_ROUNDS = 5;
 const WRITE_ROUND_MS = 1500;
 
@@ -83,6 +91,21 @@ function build(language, directory) {
   return join(project, "target/totals.wasm");
 }
 
+/** Returns the CPU time that a process and its running children have used, in ticks. Only Linux has these files. */
+function cpuTicks(pid) {
+  // After the name of the program, the ticks in user mode and in the kernel are the fields 11 and 12.
+  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ").at(-1).split(" ");
+  let ticks = Number(fields[11]) + Number(fields[12]);
+  for (const child of childrenOf(pid)) ticks += cpuTicks(child);
+  return ticks;
+}
+
+function childrenOf(pid) {
+  // `pgrep` fails if the process has no children, and then prints nothing.
+  const { stdout } = spawnSync("pgrep", ["-P", String(pid)], { encoding: "utf8" });
+  return stdout.split("\n").filter((line) => line !== "");
+}
+
 /** One node of `quorate dev`, which is called over HTTP. */
 class DevNode {
   /** Starts a node with the module, and waits until it is ready. */
@@ -130,6 +153,16 @@ class DevNode {
     }
   }
 
+  /** Waits for the end of the flushes and snapshots that follow many writes. */
+  async waitUntilIdle() {
+    for (let attempt = 0; attempt < IDLE_ATTEMPTS; attempt++) {
+      const ticksBefore = cpuTicks(this.child.pid);
+      await sleep(IDLE_MS);
+      if (cpuTicks(this.child.pid) - ticksBefore <= IDLE_TICKS_MAX) return;
+    }
+    console.error("warning: the node has not become idle, so its reads may be slower");
+  }
+
   async stop() {
     this.child.kill();
     await once(this.child, "exit");
@@ -166,11 +199,20 @@ async function timeQuery(node, query, ranges) {
   return elapsed;
 }
 
+function randomRange(rows, size) {
+  const width = size.width(rows);
+  const start = randomInt(rows - width);
+  return [start, start + width];
+}
+
+/** Returns the microseconds of a whole query with one random range, as a client sees them. */
+async function timeWholeQuery({ node, rows }, query, size) {
+  return 1000 * (await timeQuery(node, query, [randomRange(rows, size)]));
+}
+
 /** Returns the microseconds of one count or sum over a random range, without the time of the request. */
 async function timeRead({ node, rows }, query, size) {
-  const width = size.width(rows);
-  const starts = Array.from({ length: RANGES_PER_QUERY }, () => randomInt(rows - width));
-  const ranges = starts.map((start) => [start, start + width]);
+  const ranges = Array.from({ length: RANGES_PER_QUERY }, () => randomRange(rows, size));
   const requestMs = await timeQuery(node, "width", ranges);
   const queryMs = await timeQuery(node, query, ranges);
   return (1000 * (queryMs - requestMs)) / RANGES_PER_QUERY;
@@ -181,17 +223,23 @@ async function measureReads(language, module) {
   const small = { node: await DevNode.start(module, firstPort), rows: SMALL_ROWS };
   const large = { node: await DevNode.start(module, firstPort + 20), rows: largeRows };
   for (const { node, rows } of [large, small]) await node.fill("fill", rows);
+  await Promise.all([large.node.waitUntilIdle(), small.node.waitUntilIdle()]);
 
-  console.log();
-  printLine(`${language}: µs for one read`, `${small.rows} rows`, `${large.rows} rows`, "ratio");
-  for (const query of ["count", "sum"]) {
-    for (const size of RANGE_SIZES) {
-      const times = await inTurns(
-        READ_ROUNDS,
-        () => timeRead(small, query, size),
-        () => timeRead(large, query, size),
-      );
-      printComparison(`${query} of ${size.name}`, times);
+  for (const { name, rounds, time } of [
+    { name: "a whole query", rounds: QUERY_ROUNDS, time: timeWholeQuery },
+    { name: "the read alone", rounds: READ_ROUNDS, time: timeRead },
+  ]) {
+    console.log();
+    printLine(`${language}: µs for ${name}`, `${small.rows} rows`, `${large.rows} rows`, "ratio");
+    for (const query of ["count", "sum"]) {
+      for (const size of RANGE_SIZES) {
+        const times = await inTurns(
+          rounds,
+          () => time(small, query, size),
+          () => time(large, query, size),
+        );
+        printComparison(`${query} of ${size.name}`, times);
+      }
     }
   }
   for (const { node } of [small, large]) await node.stop();

@@ -1,7 +1,7 @@
 //! Finds two common mistakes in the commands of an import, before any of them is sent:
 //!
 //! - The file has a JSON array of commands, instead of one command on each line.
-//! - A time is a number in a unit other than microseconds (`time_units.rs`).
+//! - A time is a number in a unit other than microseconds ([`SuspectTime`]).
 
 use quorate_schema::{Definition, Schema};
 

@@ -11,7 +11,7 @@ use quorate_admin_api::{
     CorrectionAction, CorrectionRequest, DataAt, Entries, Entry, EntrySelection, SeenValue,
     ValueFormat,
 };
-use quorate_operator::escape::one_line;
+use quorate_operator::escape::{escape_controls, one_line};
 use quorate_operator::{AdminClient, Cluster, UnconfirmedPolicy};
 use serde_json::value::RawValue;
 
@@ -205,11 +205,22 @@ async fn read_row(cluster: &Cluster, request: &CorrectionRequest) -> Result<Opti
 
 /// Reads the text of `--expect`. `quorate data get` prints a binary value as `0x` and hexadecimal digits.
 fn expected_value(text: &str, row: Option<&Entry>) -> SeenValue {
+    if let Some(row) = row
+        && is_printed_as(row, text)
+    {
+        return SeenValue { format: row.format.clone(), value: row.value.clone() };
+    }
     let is_binary = row.is_some_and(|row| row.format == ValueFormat::Hex);
     match text.strip_prefix("0x") {
         Some(digits) if is_binary => SeenValue { format: ValueFormat::Hex, value: digits.into() },
         _ => SeenValue { format: ValueFormat::Text, value: text.to_owned() },
     }
+}
+
+/// Returns true if `quorate data get` prints this text for the row. It escapes control characters, and a shell removes
+/// the line ends after the value.
+fn is_printed_as(row: &Entry, text: &str) -> bool {
+    escape_controls(&row.value_text()).trim_end_matches('\n') == text.trim_end_matches('\n')
 }
 
 /// Returns the collection and the key, such as `visits 17`.
@@ -285,6 +296,23 @@ mod tests {
             json(&words).unwrap(),
             r#"{"a":340282366920938463463374607431768211455,"b":"+49","c":"7","d":null,"e":""}"#
         );
+    }
+
+    #[test]
+    fn expected_value_may_have_the_escapes_that_get_prints() {
+        let value = "a\u{200e}\u{7f}\u{85}\r\n";
+        let row = Entry {
+            collection: "notes".to_owned(),
+            key: "1".to_owned(),
+            format: ValueFormat::Text,
+            value: value.to_owned(),
+            bytes: value.len(),
+            cut: false,
+        };
+        let expected = |text: &str| expected_value(text, Some(&row)).value;
+        assert_eq!(expected(r"a\u200e\u007f\u0085\u000d"), value);
+        assert_eq!(expected(value), value);
+        assert_eq!(expected("a"), "a");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use quorate_admin_api::{Corrected, CorrectionRequest, ErrorCode};
+use quorate_admin_api::{Corrected, CorrectionAction, CorrectionRequest, ErrorCode};
 use quorate_core::correction::{self, CONFIRMATION, UNSUPPORTED, VALUE_CHANGED};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::module::ModuleHash;
@@ -14,6 +14,7 @@ use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
 use quorate_core::{levels, query};
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
+use quorate_upgrade::declared::Declared;
 
 use super::access::Operator;
 use super::error::{HttpError, Reply};
@@ -24,6 +25,12 @@ use crate::tasks::level_upgrade::older_members;
 
 /// Longest payload that is proposed, as for the command of a client. The limits of a cluster can be lower.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
+
+/// The active module, which carries the correction out.
+struct ModuleToAsk {
+    hash: ModuleHash,
+    collections: Vec<Declared>,
+}
 
 pub(super) async fn correct(
     admin: Admin,
@@ -44,19 +51,25 @@ pub(super) async fn correct(
         return Err(level_missing(group).await);
     }
     let module = module_to_ask(&admin, group).await?;
+    for collection in &module.collections {
+        // Timers may have the same name as a map, but cannot be corrected.
+        if collection.name == request.collection && collection.is_editable {
+            request.check_times(collection).map_err(HttpError::invalid)?;
+        }
+    }
 
     let name = operator.authenticated_name().unwrap_or_default();
     let header = KeyedCommandHeader {
         key: correction::idempotency_key(&request.idempotency_key, name),
         lifetime: KeyLifetime::Hours,
         fingerprint: half_hash(&payload),
-        module,
+        module: module.hash,
         session: None,
         client: name.to_owned(),
         position: None,
     };
     match group.gateway().propose(Operation::OperatorCommand { header, payload }).await {
-        Ok(proposed) => outcome(proposed.result).map(Json),
+        Ok(proposed) => outcome(proposed.result, request.action).map(Json),
         Err(ProposalRefused::NotLeader) => Err(group.consensus().not_leader().into()),
         Err(ProposalRefused::Busy) => Err(busy("the node is too busy")),
         Err(ProposalRefused::Unknown) => {
@@ -67,26 +80,26 @@ pub(super) async fn correct(
     }
 }
 
-/// Returns the hash of the active module. Fails if the module does not describe its collections: it is then too old for
+/// Returns the active module. Fails if the module does not describe its collections: it is then too old for
 /// corrections, and may even trap at a call that it does not know.
-async fn module_to_ask(admin: &AdminState, group: &RaftGroup) -> Result<ModuleHash, HttpError> {
+async fn module_to_ask(admin: &AdminState, group: &RaftGroup) -> Result<ModuleToAsk, HttpError> {
     let view = group.state().view();
     let active = query::active_module(&*view)?.ok_or_else(HttpError::not_running)?;
     let manager = group.modules().clone();
     let declared = admin.driver.blocking(move || manager.declared_collections(&*view)).await?;
-    if declared.is_none() {
+    let Some(collections) = declared else {
         // This is not `CorrectionRefused`, because another module may have carried out an earlier attempt.
         return Err(HttpError::conflict(ErrorCode::ModuleTooOld, UNSUPPORTED));
-    }
-    Ok(active.hash)
+    };
+    Ok(ModuleToAsk { hash: active.hash, collections })
 }
 
 /// Converts the result of the operation to the answer for the operator.
-fn outcome(result: OperationResult) -> Result<Corrected, HttpError> {
+fn outcome(result: OperationResult, action: CorrectionAction) -> Result<Corrected, HttpError> {
     match result {
         // For a repeat, `index` is that of the first attempt.
         OperationResult::Responded { index, response } => {
-            check_confirmed(response).map(|()| Corrected { index })
+            check_confirmed(response, action).map(|()| Corrected { index })
         }
         OperationResult::Refused(Refusal::Conflict) => {
             Err(HttpError::invalid("this idempotency key was used for a different correction"))
@@ -109,14 +122,18 @@ fn outcome(result: OperationResult) -> Result<Corrected, HttpError> {
 }
 
 /// Fails unless the module has made the correction. The data is then unchanged.
-fn check_confirmed(response: Response) -> Result<(), HttpError> {
+fn check_confirmed(response: Response, action: CorrectionAction) -> Result<(), HttpError> {
     match response {
         Response::Success(response) if response == CONFIRMATION => Ok(()),
         Response::Success(_) | Response::Void => Err(refused(UNSUPPORTED)),
         Response::ApplicationError { code, payload } => {
             let message = String::from_utf8_lossy(&payload);
             if code == VALUE_CHANGED {
-                Err(HttpError::conflict(ErrorCode::ValueChanged, message).hint("look at it again"))
+                let hint = match action {
+                    CorrectionAction::Retry => "`quorate console` lists the failed jobs",
+                    _ => "read the row again, and repeat the correction if it is still right",
+                };
+                Err(HttpError::conflict(ErrorCode::ValueChanged, message).hint(hint))
             } else {
                 Err(refused(&message))
             }
@@ -163,7 +180,7 @@ mod tests {
         let responded = |response| OperationResult::Responded { index: 7, response };
         let error = |code| Response::ApplicationError { code, payload: b"why".to_vec() };
         let confirmed = responded(Response::Success(CONFIRMATION.to_vec()));
-        assert_eq!(outcome(confirmed), Ok(Corrected { index: 7 }));
+        assert_eq!(outcome(confirmed, CorrectionAction::Set), Ok(Corrected { index: 7 }));
         for (result, code) in [
             (responded(Response::Success(Vec::new())), "correction-refused"),
             (responded(Response::Trapped(Trap::Skipped)), "correction-refused"),
@@ -174,7 +191,7 @@ mod tests {
             (OperationResult::Refused(Refusal::Conflict), "invalid-request"),
             (OperationResult::NoRoom(Shortage::Disk), "no-room"),
         ] {
-            assert_eq!(outcome(result).unwrap_err().code(), code);
+            assert_eq!(outcome(result, CorrectionAction::Set).unwrap_err().code(), code);
         }
     }
 }

@@ -4,8 +4,9 @@
 use std::fmt;
 use std::ops::Range;
 
-use quorate_admin_api::rfc3339;
 use quorate_schema::Schema;
+
+use crate::rfc3339;
 
 /// The years 1973 to 2099, in seconds since 1970. A number is suspect if it falls into these years in a wrong unit.
 /// Read as microseconds, it would be before March 1970 or after the year 5000, which hardly anybody means.
@@ -39,13 +40,23 @@ impl SuspectTime {
         let command = serde_json::from_str(command).ok()?;
         let is_suspect = |number| likely_unit(number).is_some();
         let (field_path, number) = schema.find_timestamp(&schema.command, &command, &is_suspect)?;
+        Self::new(field_path, number)
+    }
+
+    /// Returns `None` if the number is not suspect.
+    pub(crate) fn new(field_path: String, number: u64) -> Option<Self> {
         Some(Self { field_path, number, unit: likely_unit(number)? })
+    }
+
+    /// Returns the time that was probably meant, in microseconds.
+    pub(crate) fn meant_micros(&self) -> u64 {
+        let scaled = u128::from(self.number) * u128::from(MICROSECONDS_PER_SECOND);
+        (scaled / u128::from(self.unit.per_second)) as u64
     }
 
     /// Returns the time that was probably meant, as RFC 3339 text.
     pub fn meant(&self) -> String {
-        let scaled = u128::from(self.number) * u128::from(MICROSECONDS_PER_SECOND);
-        rfc3339((scaled / u128::from(self.unit.per_second)) as u64)
+        rfc3339(self.meant_micros())
     }
 }
 
